@@ -102,6 +102,7 @@ async fn read_local(
         consistency: Some(consistency(Kind::Local(Local {}))),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let condition = format!("node {number} serves a local read");
     let reply = until(&condition, CONVERGENCE_TIMEOUT, async || {

@@ -57,6 +57,7 @@ async fn read(node: &Node) -> Option<v1::Table> {
         }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let mut features = FeaturesClient::new(node.channel());
     let reply = features.get_online_features(request).await.ok()?;

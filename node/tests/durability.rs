@@ -71,6 +71,7 @@ async fn window_counts(node: &Node) -> Option<Vec<v1::Value>> {
         consistency: Some(v1::Consistency { kind: Some(local) }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let mut features = FeaturesClient::new(node.channel());
     let columns = features

@@ -52,6 +52,7 @@ async fn read_as(
         consistency: Some(linearizable()),
         packed,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     features.get_online_features(request).await.unwrap().into_inner()
 }

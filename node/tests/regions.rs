@@ -159,6 +159,7 @@ async fn read(
         }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let reply = FeaturesClient::new(node.channel())
         .get_online_features(request)

@@ -381,4 +381,6 @@ pub enum Command {
     #[n(194)] ClaimSequence(#[n(0)] crate::rows::sequence_claim::RowsDigest),
     /// Control: removes and fences a node, and gives its replicas to a joining node with the same peer address.
     #[n(195)] ReplaceNode(#[n(0)] NodeId, #[n(1)] NodeSpec),
+    /// Data: applies several requests, or none of them.
+    #[n(196)] Combine(#[n(0)] crate::machine::combined::Combined),
 }

@@ -5,6 +5,7 @@
 
 pub mod change;
 pub mod clock;
+pub mod combined;
 pub mod decision;
 pub mod dry_run;
 pub mod expiry;

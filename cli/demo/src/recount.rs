@@ -102,6 +102,7 @@ async fn read(fleet: &Fleet, service: &str, (entities, at): (v1::Table, Vec<i64>
         consistency: Some(v1::Consistency { kind: Some(kind) }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let reply = fleet
         .call(|connection| {

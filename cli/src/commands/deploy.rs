@@ -103,6 +103,9 @@ pub struct Deploy {
     /// Use the fallback, or fail, if the features may be staler than this: at least 2s, or `none` to remove the limit
     #[arg(long, value_name = "LENGTH")]
     max_staleness: Option<StalenessLimit>,
+    /// Use the fallback, or fail, if the features may be further behind their sources and streams than this: at least 5s, or `none`
+    #[arg(long, value_name = "LENGTH")]
+    max_input_lag: Option<StalenessLimit>,
     #[command(flatten)]
     labels: LabelOptions,
     /// How long to wait for all replicas to be ready. Use 0s to return immediately
@@ -269,6 +272,9 @@ impl Deploy {
             max_staleness_micros: self
                 .max_staleness
                 .map_or(base.max_staleness_micros, |limit| limit.0),
+            max_input_lag_micros: self
+                .max_input_lag
+                .map_or(base.max_input_lag_micros, |limit| limit.0),
             log_sample: self.log_sample.or(base.log_sample),
             labels: self.labels.apply_to(base.labels),
             outputs: base.outputs,

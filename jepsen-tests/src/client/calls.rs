@@ -88,6 +88,7 @@ impl Client {
             consistency: Some(super::consistency(kind)),
             packed: false,
             extended_statuses: true,
+            max_input_lag_micros: None,
         };
         let reply = self
             .call(async |channel| {

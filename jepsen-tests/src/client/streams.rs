@@ -83,6 +83,7 @@ impl Client {
             consistency: Some(consistency(Kind::Linearizable(Linearizable {}))),
             packed: false,
             extended_statuses: true,
+            max_input_lag_micros: None,
         };
         let request = Self::request_within(READ_DEADLINE, request);
         let reply = self

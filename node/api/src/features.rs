@@ -134,7 +134,19 @@ impl Features for FeaturesApi {
         for view in &mut declared.views {
             grants::conceal(&mut view.definition, &visibility);
         }
+        let is_filling = |view: &covey_state::catalog::InstalledView| {
+            view.is_derived() && view.phase == covey_state::catalog::Phase::Installing
+        };
+        let fills = if declared.views.iter().any(is_filling) {
+            covey_membership::report::fills(&self.ctx, &caller).await
+        } else {
+            Default::default()
+        };
         let with_indexes = |view: covey_state::catalog::InstalledView| v1::InstalledView {
+            fill: fills
+                .get(&view.id.get().into())
+                .copied()
+                .filter(|_| is_filling(&view)),
             indexes: covey_vectors::statuses(&self.ctx, &view),
             ..view.into()
         };

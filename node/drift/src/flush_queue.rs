@@ -21,6 +21,8 @@ use super::{Tallies, Tally, log_routing};
 
 /// How long one step may take; after that it is repeated with the next flush.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a part waits for those of other deployments, which are flushed at the same time and share its log entry.
+const LINGER: Duration = Duration::from_millis(20);
 /// The bits of a record's ordinal that number the tables of a flush. The others identify the node.
 const TABLE_BITS: u32 = 12;
 
@@ -217,11 +219,12 @@ impl FlushQueue {
                 flush: part.flush,
                 tables: part.tables.clone(),
             }));
-            proposals.push(
-                self.context
-                    .groups
-                    .propose(caller, part.group, part.id.clone(), command),
-            );
+            let groups = &self.context.groups;
+            let mut request = groups.request(caller, part.id.clone(), command);
+            proposals.push(async move {
+                let submitted = groups.submit_combined(caller, part.group, &mut request, LINGER);
+                submitted.await
+            });
         }
         let results = join_all(proposals).await;
         let mut split = None;

@@ -84,6 +84,7 @@ pub async fn apply(
             CommandOutput::Done
             | CommandOutput::Node(_)
             | CommandOutput::Receipt(_)
+            | CommandOutput::Combined(_)
             | CommandOutput::SequenceClaim(_)
             | CommandOutput::Fragment(..)
             | CommandOutput::Number(_)

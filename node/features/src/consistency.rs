@@ -82,6 +82,8 @@ pub struct ReadPoints {
     pub staleness: Duration,
     /// The local names of the views that were incomplete for an entity that was read.
     pub incomplete_views: BTreeSet<String>,
+    /// How far the views are behind their sources and streams, if the read has asked for that.
+    pub input_lag: Option<Duration>,
     /// The tag of the cluster; 0 without positions.
     cluster: u64,
 }
@@ -103,6 +105,7 @@ impl ReadPoints {
         }
         self.staleness = self.staleness.max(other.staleness);
         self.incomplete_views.extend(other.incomplete_views);
+        self.input_lag = self.input_lag.max(other.input_lag);
         self.cluster = self.cluster.max(other.cluster);
     }
 
@@ -119,9 +122,11 @@ impl ReadPoints {
             group: group.get(),
             index,
         };
+        let micros = |duration: Duration| u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
         v1::ReadPoint {
             positions: self.positions.into_iter().map(position).collect(),
-            staleness_micros: u64::try_from(self.staleness.as_micros()).unwrap_or(u64::MAX),
+            staleness_micros: micros(self.staleness),
+            input_lag_micros: self.input_lag.map(micros),
             incomplete_views: self.incomplete_views.into_iter().collect(),
         }
     }

@@ -15,6 +15,7 @@ pub mod examples;
 pub mod export;
 pub mod future;
 pub mod group;
+pub mod input_lag;
 pub mod installer;
 pub mod load;
 pub mod lookup;

@@ -49,6 +49,7 @@ pub use commit::commit;
 pub use completion::run_to_completion;
 pub use deferral::Conclusion;
 pub use fanout::skipped_rows;
+pub use fragments::merges_partitions;
 pub use id::PushId;
 pub use mapping::{CREATED_TIME, EVENT_TIME};
 pub use origin::{

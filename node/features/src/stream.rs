@@ -16,7 +16,7 @@ pub use covey_streams::erased::copies::{GroupFilter, ViewErasure};
 pub use covey_streams::erased::found::{Departures, Events, Found, OwnCopy};
 use covey_streams::expiry::{self, Expiry};
 use covey_streams::outbox::{self, OutboxId, Written};
-use covey_streams::{Error, Groups as _, erased};
+use covey_streams::{Error, erased};
 pub use covey_streams::{Projection, StreamEvent, source_of, stored};
 use futures::future::BoxFuture;
 
@@ -114,9 +114,12 @@ pub fn run_backfill(ctx: Context) -> BoxFuture<'static, ()> {
         .on_change(&ctx.control);
     let bytes_max = ctx.memory.jobs.caller_limit() / BACKFILL_MEMORY_DIVISOR;
     let backfill = Backfill::new(usize::try_from(bytes_max).unwrap_or(usize::MAX));
-    let state = (NodeGroups::internal(&ctx), backfill);
-    task.run(state, |(groups, backfill)| {
-        Box::pin(async { Ok(backfill.take_turns(&*groups.renewed()).await?) })
+    task.run((ctx, backfill), |(ctx, backfill)| {
+        Box::pin(async {
+            let result = backfill.take_turns(&NodeGroups::internal(ctx)).await;
+            *ctx.fills.lock() = backfill.progress();
+            Ok(result?)
+        })
     })
 }
 

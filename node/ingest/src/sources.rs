@@ -8,6 +8,7 @@ mod database;
 mod files;
 mod findings;
 mod health;
+mod input_lag;
 mod locations;
 mod owner;
 mod reader;
@@ -36,6 +37,7 @@ use covey_state::rows::source::{Mark, Source, SourceCommand, SourceRecord, Table
 use covey_state::{ClusterFeature, Command, Key, Record, Rejection};
 
 pub use self::findings::findings;
+pub use self::input_lag::measure_input_lags;
 pub(crate) use self::owner::masked_columns;
 pub use self::owner::{check_owner, permissions};
 pub use self::reader::run_readers;

@@ -18,6 +18,7 @@ use covey_tls::Identity;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
 
+use super::admin::REPORT_TIMEOUT;
 use super::machine;
 
 /// The minimum silence that is reported for a node. Anything shorter is just the polling interval.
@@ -266,7 +267,32 @@ pub fn local_report(context: &Context) -> node_v1::ReportReply {
         machine: Some(machine::describe_local(context)),
         artifacts: Some(context.metrics.artifacts.total()),
         vacated_namespaces: context.vacated.get().into_iter().collect(),
+        fills: local_fills(context).into_iter().collect(),
     }
+}
+
+/// The progress of the views that are being filled from their streams, by ID. Empty if the control group's leader does not respond.
+pub async fn fills(context: &Context, caller: &Caller) -> BTreeMap<u64, v1::Fill> {
+    match context.groups.leader(GroupId::CONTROL) {
+        Some(leader) if leader != context.groups.node() => {
+            let report = fetch_report(context, caller, leader, REPORT_TIMEOUT).await;
+            report.into_iter().flat_map(|(_, report)| report.fills).collect()
+        }
+        Some(_) | None => local_fills(context),
+    }
+}
+
+fn local_fills(context: &Context) -> BTreeMap<u64, v1::Fill> {
+    let mut fills = BTreeMap::new();
+    for progress in context.fills.lock().iter() {
+        let fill = v1::Fill {
+            events_done: progress.done,
+            events_found: progress.found,
+            has_more: progress.has_more,
+        };
+        fills.insert(progress.view.get().into(), fill);
+    }
+    fills
 }
 
 /// Whether a node that reports this should lead groups: its clock is trusted, and its disk is not full.

@@ -19,6 +19,7 @@ use covey_runtime::error::{Failure, chain};
 use covey_runtime::group_client::same_kind;
 use covey_state::catalog::InstalledView;
 use covey_state::governance::erasure::Erasure;
+use covey_state::machine::combined::Combined;
 use covey_state::machine::validation::wrong_state;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::topology::skip::{SKIPPER, SkipCommand, SkippedEntry, entry_name, summarize};
@@ -158,6 +159,7 @@ pub fn written_view<'a>(catalog: &'a ControlState, contents: &[u8]) -> Option<&'
         Command::PushRows { view, .. } => view,
         Command::PushColumns(push) => push.view,
         Command::PushTraced(push) => push.view,
+        Command::Combine(Combined::Pushes(pushes)) => pushes.first()?.1.view,
         Command::Stream(StreamCommand::Derive(rows)) => rows.view,
         _ => return None,
     })

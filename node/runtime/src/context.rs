@@ -3,6 +3,7 @@
 mod background;
 mod column_uses;
 mod compute;
+mod input_lags;
 mod results;
 mod slot;
 mod traffic_ledger;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub use background::Background;
 pub use column_uses::{ColumnUse, ColumnUses};
 pub use compute::ComputePool;
+pub use input_lags::{InputLag, InputLags, MEASURE_INTERVAL};
 pub use results::ResultCache;
 pub use slot::Overdue;
 pub use traffic_ledger::TrafficLedger;
@@ -74,6 +76,10 @@ pub struct NodeComponents {
     pub vector_indexes: Box<dyn VectorIndexes>,
     /// The outbox entries of stored streams that this node's pushes write and derive.
     pub outbox: covey_streams::outbox::Handle,
+    /// How many events the views that this node is filling have received, as the control group's leader.
+    pub fills: parking_lot::Mutex<Vec<covey_streams::backfill::FillProgress>>,
+    /// How far views are behind their sources and streams.
+    pub input_lags: InputLags,
     /// This node's traffic for each deployment, including that before its last start.
     pub traffic_history: tokio::sync::Mutex<TrafficLedger>,
     /// Connections to the other nodes.

@@ -3,6 +3,7 @@
 //! Invariant: a request keeps its id in all attempts, so retrying it is safe.
 
 mod batch;
+mod combining;
 mod confirmations;
 mod empty_scans;
 mod fallback;
@@ -66,12 +67,13 @@ pub struct GroupClient {
     /// For each group the number of reads from the replica on this node.
     reads: Arc<[AtomicU64]>,
     empty_scans: empty_scans::EmptyScans,
+    open_entries: combining::OpenEntries,
     quorum: Arc<quorum::Quorum>,
     /// Held while a request publishes a split.
     publishing: Arc<Semaphore>,
 }
 
-covey_proto::thread_safe!(GroupClient: parts, reads, empty_scans, quorum, publishing);
+covey_proto::thread_safe!(GroupClient: parts, reads, empty_scans, open_entries, quorum, publishing);
 
 /// The client's dependencies.
 pub struct Parts {
@@ -102,6 +104,7 @@ impl GroupClient {
             parts: Arc::new(parts),
             reads: (0..counters).map(|_| AtomicU64::new(0)).collect(),
             empty_scans: empty_scans::EmptyScans::default(),
+            open_entries: combining::OpenEntries::default(),
             quorum: Arc::new(quorum::Quorum::new()),
             publishing: Arc::new(Semaphore::new(1)),
         }

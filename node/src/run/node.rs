@@ -336,6 +336,8 @@ fn build_context(
         stored_rows: StoredRows::default(),
         upload_receipts: context::UploadReceipts::default(),
         column_uses: context::ColumnUses::default(),
+        fills: Default::default(),
+        input_lags: context::InputLags::default(),
         model_locks: covey_runtime::model_lock::ModelLocks::default(),
         vacated: context::Vacated::default(),
         config,

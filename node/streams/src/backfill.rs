@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 pub use self::copies::return_copies;
 use self::fill::Fill;
+pub use self::fill::FillProgress;
 use self::reconciliation::Reconciliation;
 pub use self::walk::Place;
 pub(crate) use self::walk::first_place;
@@ -52,6 +53,11 @@ impl Backfill {
             reconciliations: BTreeMap::new(),
             bytes_max: bytes_max.min(RUN_BYTES_MAX),
         }
+    }
+
+    /// How far each view that is being filled has got.
+    pub fn progress(&self) -> Vec<FillProgress> {
+        self.fills.iter().flat_map(Fill::progress).collect()
     }
 
     /// Gives each pass a turn. Call it every [`TURN`], and when the catalog changes.

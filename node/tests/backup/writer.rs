@@ -89,6 +89,7 @@ impl Writer {
                 }),
                 packed: false,
                 extended_statuses: true,
+                max_input_lag_micros: None,
             };
             let read = || async {
                 FeaturesClient::new(node.channel())

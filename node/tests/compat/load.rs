@@ -241,6 +241,7 @@ async fn stored_totals(node: &Node, machine: u64) -> Vec<Kind> {
         }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let mut features = FeaturesClient::new(node.channel());
     let reply = features.get_online_features(request).await.unwrap();

@@ -50,6 +50,7 @@ async fn reads_beyond_retention_are_rejected_instead_of_reported_as_missing() {
             consistency: None,
             packed: false,
             extended_statuses: true,
+            max_input_lag_micros: None,
         };
         features.get_online_features(request).await
     };

@@ -105,6 +105,7 @@ async fn a_view_is_read_for_buyer_and_seller_online_and_in_training_sets() {
         consistency: Some(crate::features::linearizable()),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let reply = features.get_online_features(request(table(parties()))).await;
     let reply = reply.unwrap().into_inner();

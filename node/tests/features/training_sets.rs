@@ -144,6 +144,7 @@ pub(crate) fn read_request(origin: &str, at: i64) -> v1::GetOnlineFeaturesReques
         consistency: None,
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     }
 }
 

@@ -245,6 +245,7 @@ pub(crate) async fn deploy_model(cluster: &Nodes, name: &str, model: &str, repli
         log_retention_micros: None,
         log_sample: None,
         max_staleness_micros: None,
+        max_input_lag_micros: None,
         rules_service: String::new(),
         rules_revision: 0,
         retrieval: None,

@@ -213,6 +213,7 @@ impl From<FeatureView> for v1::FeatureView {
 impl From<InstalledView> for v1::InstalledView {
     fn from(view: InstalledView) -> Self {
         Self {
+            fill: None,
             backfill: view.backfill().map(|progress| v1::Backfill {
                 features: progress.features.clone(),
                 rows: progress.rows,

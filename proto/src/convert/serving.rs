@@ -45,6 +45,7 @@ impl TryFrom<v1::DeploymentSpec> for Deployment {
             log_retention_micros: spec.log_retention_micros,
             log_sample: spec.log_sample,
             max_staleness_micros: spec.max_staleness_micros,
+            max_input_lag_micros: spec.max_input_lag_micros,
             rules_service: rules_service(spec.rules_service, spec.rules_revision)?,
             labels: spec.labels.map(Into::into),
             outputs: super::try_convert_all(spec.outputs, "outputs")?,
@@ -85,6 +86,7 @@ impl From<Deployment> for v1::DeploymentSpec {
             log_retention_micros: deployment.log_retention_micros,
             log_sample: deployment.log_sample,
             max_staleness_micros: deployment.max_staleness_micros,
+            max_input_lag_micros: deployment.max_input_lag_micros,
             rules_revision: deployment
                 .rules_service
                 .as_ref()
@@ -144,6 +146,7 @@ mod tests {
                 log_retention_micros: Some(86_400_000_000),
                 log_sample: Some(0.25),
                 max_staleness_micros: Some(30_000_000),
+                max_input_lag_micros: Some(60_000_000),
                 rules_service: Some(Box::new(RulesService {
                     name: "rules".to_owned(),
                     revision: Some(2),

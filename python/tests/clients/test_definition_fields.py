@@ -86,6 +86,7 @@ EFFECTIVE = {
     "Pipeline.Schedule": "cron time_zone",
     "Pipeline.Predict": "entities grid into",
     "DeploymentSpec": (
+        "max_input_lag_micros "
         "max_staleness_micros "
         "outputs "
         "retrieval "

@@ -8,6 +8,7 @@
 
 mod access;
 mod catalog;
+mod combined;
 mod draft;
 mod expire;
 mod governance;
@@ -161,7 +162,8 @@ fn decide(draft: &mut Draft<'_>, request: &Request) -> PlanResult {
         Command::InstallSchema(schema) => catalog::install_schema(draft, schema),
         Command::PushRows { view, schema_version, rows, faults, copies, deleted, omitted, partial, marks } =>
             rows::store(draft, &Write::pushed(&request.id, &PushFields { view: *view, schema_version: *schema_version, rows: Rows::Listed(rows), faults, copies, deleted, omitted, partial: *partial, marks })),
-        Command::PushColumns(push) => rows::store(draft, &Write::columnar(&request.id, push)),
+        Command::PushColumns(push) => rows::store(draft, &Write::columnar(&request.id, push)?),
+        Command::Combine(members) => combined::decide(draft, request, members),
         Command::PushTraced(push) => rows::store(draft, &Write::traced(&request.id, push)?),
         Command::UpdateLetters(update) => rows::update_letters(draft, update),
         Command::CreateModel { name, description } => registry::create_model(draft, name, description),

@@ -44,20 +44,27 @@ pub(crate) fn admit(view: &dyn StateReader, request: &Request) -> Result<Admissi
         let found = request.version;
         return Err(Fault(Box::new(TooNew { found })));
     }
+    classify(view, &request.id, request.at)
+}
+
+/// Whether a request with this ID and time would be applied.
+pub(crate) fn is_new(view: &dyn StateReader, id: &RequestId, at: Timestamp) -> Result<bool, Fault> {
+    Ok(matches!(classify(view, id, at)?, Admission::New(_)))
+}
+
+fn classify(view: &dyn StateReader, id: &RequestId, at: Timestamp) -> Result<Admission, Fault> {
     let clock = read::<GroupClock>(view, &Key::Clock)?.unwrap_or(GroupClock::START);
-    if let Some(outcome) = cached_outcome(view, &clock, &request.id)? {
+    if let Some(outcome) = cached_outcome(view, &clock, id)? {
         return Ok(Admission::Resolved(outcome));
     }
-    let too_old = match &request.id {
-        RequestId::Unique(..) => request.at < clock.now.plus_micros(-RETENTION_MICROS),
+    let too_old = match id {
+        RequestId::Unique(..) => at < clock.now.plus_micros(-RETENTION_MICROS),
         RequestId::Producer(producer, sequence, _) => {
             producers::floor(view, producer, clock.now)?.is_some_and(|floor| *sequence <= floor)
         }
     };
     if too_old {
-        return Ok(Admission::Resolved(Err(Rejection::TooOld(
-            request.id.to_string(),
-        ))));
+        return Ok(Admission::Resolved(Err(Rejection::TooOld(id.to_string()))));
     }
     Ok(Admission::New(clock))
 }
@@ -129,13 +136,16 @@ pub(crate) fn record_outcome(
             Expiry::Responses(bucket),
         );
     }
-    let cached = CachedResponse {
-        outcome: outcome.clone(),
-    };
-    draft.put(Key::Response(bucket, id.clone()), cached);
+    let mut responses = vec![(id, outcome.clone())];
+    if let (Command::Combine(members), Ok(CommandOutput::Combined(outputs))) = (&request.command, outcome) {
+        responses.extend(members.ids().into_iter().zip(outputs.iter().cloned().map(Ok)));
+    }
     let mut producers = Producers::new(clock.now);
-    if let RequestId::Producer(producer, sequence, _) = id {
-        producers.record_response(draft, producer, *sequence)?;
+    for (id, outcome) in responses {
+        draft.put(Key::Response(bucket, id.clone()), CachedResponse { outcome });
+        if let RequestId::Producer(producer, sequence, _) = id {
+            producers.record_response(draft, producer, *sequence)?;
+        }
     }
     let mut audit = AuditWriter::default();
     audit.record(draft, request, outcome)?;

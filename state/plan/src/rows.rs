@@ -29,6 +29,7 @@ pub(crate) mod key_ranges;
 pub(crate) mod last_copies;
 mod letters;
 pub(crate) mod load;
+pub(crate) mod merged;
 mod packed;
 mod partial;
 mod replay;

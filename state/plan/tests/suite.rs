@@ -11,6 +11,7 @@ mod audit;
 mod backups;
 mod builds;
 mod columnar_pushes;
+mod combined;
 mod completeness;
 mod custom_jobs;
 mod dead_letters;

@@ -152,6 +152,7 @@ impl Command {
             Self::RecordLabels { deployment, window_micros: _, labels: _ } => facts(ALWAYS, write("record labels").on(Deployment, deployment), Nothing),
             Self::SubmitLabels(batch) => facts(LabelPolicies.since(), write("record labels").on(Deployment, &batch.deployment), Nothing),
             Self::Log(_) => facts(SpreadLogs.since(), INTERNAL, Nothing),
+            Self::Combine(_) => facts(CombinedRequests.since(), INTERNAL, Nothing),
             Self::Alert(command) => nested::alert(command),
             Self::PutDataset(manifest) => definitions::dataset(manifest),
             Self::RegisterBuild(build) => finished_build(build),
@@ -227,8 +228,8 @@ fn push(version: ClusterVersion, is_partial: bool, marks: &RowMarks) -> Facts<'s
 
 #[rustfmt::skip]
 fn columnar_push(rows: &ColumnarPush) -> Facts<'_> {
-    let ColumnarPush { view: _, schema_version: _, rows: _, faults: _, deleted: _, omitted: _, partial, marks } = rows;
-    push(ColumnarHistory.since(), *partial, marks)
+    let ColumnarPush { view: _, schema_version: _, rows: _, faults: _, deleted: _, omitted: _, partial, marks, provenance } = rows;
+    push(needs([(ColumnarHistory, true), (ColumnarSources, provenance.is_some())]), *partial, marks)
 }
 
 #[rustfmt::skip]

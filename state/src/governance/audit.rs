@@ -136,6 +136,7 @@ impl Command {
             Self::PushRows { .. }
                 | Self::PushTraced(_)
                 | Self::PushColumns(_)
+                | Self::Combine(_)
                 | Self::Alert(crate::monitoring::alerting::AlertCommand::RecoveryPoint(..))
                 | Self::RecordLabels { .. }
                 | Self::SubmitLabels(_)

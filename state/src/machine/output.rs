@@ -133,6 +133,9 @@ pub enum CommandOutput {
     /// The first use of a producer's sequence number.
     #[n(194)]
     SequenceClaim(#[n(0)] crate::rows::sequence_claim::SequenceClaim),
+    /// The response to each member of a [combined entry](crate::machine::combined).
+    #[n(196)]
+    Combined(#[n(0)] Vec<CommandOutput>),
 }
 
 impl CommandOutput {

@@ -21,6 +21,7 @@ use crate::row::IncomingRow;
 use crate::rows::block::MalformedBlock;
 use crate::rows::block::column::{self, Column};
 use crate::rows::block::packing::{self, Integers};
+use crate::rows::dead_letter::Provenance;
 use crate::rows::marks::RowMarks;
 use crate::value::Value;
 
@@ -32,7 +33,7 @@ const WIDTH_MAX: usize = 1 << 14;
 const CONTENT_BYTES_MAX: usize = 16 << 20;
 
 /// The fields of [`crate::Command::PushRows`], with the rows and their copy numbers encoded by column.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Encode, Decode)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, Encode, Decode)]
 pub struct ColumnarPush {
     #[n(0)]
     pub view: ViewId,
@@ -58,6 +59,10 @@ pub struct ColumnarPush {
     #[cbor(n(7), skip_if = "RowMarks::is_empty")]
     #[serde(skip)]
     pub marks: RowMarks,
+    /// Where the rows come from, unless a client pushed them. Since cluster version 5.
+    #[n(8)]
+    #[serde(skip)]
+    pub provenance: Option<Provenance>,
 }
 
 /// Encoded rows and their copy numbers.

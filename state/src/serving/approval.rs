@@ -80,6 +80,7 @@ impl Deployment {
             log_sample: None,
             labels: None,
             max_staleness_micros: None,
+            max_input_lag_micros: None,
             ..self.clone()
         }
     }

@@ -41,6 +41,12 @@ pub fn check_deployment_at(spec: &Deployment, version: ClusterVersion) -> Result
     if let Some(retention) = spec.log_retention_micros {
         check_retention("log_retention_micros", retention)?;
     }
+    if let Some(micros) = spec.max_input_lag_micros {
+        let least = crate::serving::deployment::MAX_INPUT_LAG_MICROS_MIN;
+        ensure(micros >= least, "max_input_lag", || {
+            format!("{} ms is less than 5s", micros / 1_000)
+        })?;
+    }
     if let Some(micros) = spec.max_staleness_micros {
         let least = crate::serving::deployment::MAX_STALENESS_MICROS_MIN;
         ensure(micros >= least, "max_staleness", || {

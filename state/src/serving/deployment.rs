@@ -23,6 +23,9 @@ pub const PREDICTION_LOG_RETENTION_MICROS: i64 = 400 * DAY;
 /// The smallest `max_staleness`. A healthy replica can prove no tighter bound without a request to its leader.
 pub const MAX_STALENESS_MICROS_MIN: i64 = 2_000_000;
 
+/// The smallest `max_input_lag`. A healthy stream takes a few seconds to acknowledge its writes, and a node to measure that.
+pub const MAX_INPUT_LAG_MICROS_MIN: i64 = 5_000_000;
+
 /// Which version a deployment serves.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, Encode, Decode)]
 pub enum Target {
@@ -105,6 +108,10 @@ pub struct Deployment {
     #[n(19)]
     #[serde(skip)]
     pub rules_service: Option<Box<RulesService>>,
+    /// How far the features that it scores may be behind their sources and streams, in microseconds; `None` for no limit.
+    #[n(20)]
+    #[serde(skip)]
+    pub max_input_lag_micros: Option<i64>,
 }
 
 impl Deployment {
@@ -113,7 +120,7 @@ impl Deployment {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, model: _, target: _, replicas: _, queue_limit: _, log_predictions: _, log_retention_micros, ensemble, rollout, scaling, labels,
-            outputs, retrieval, log_sample, max_staleness_micros, rules_service,
+            outputs, retrieval, log_sample, max_staleness_micros, rules_service, max_input_lag_micros,
         } = self;
         needs([
             (Feature::Autoscaling, scaling.is_some()),
@@ -124,6 +131,7 @@ impl Deployment {
             (Feature::Comparisons, rollout.iter().any(|it| !it.limits.quality.is_empty())),
             (Feature::DegradedMode, max_staleness_micros.is_some()),
             (Feature::DeploymentOutputs, !outputs.is_empty() || retrieval.is_some()),
+            (Feature::InputLag, max_input_lag_micros.is_some()),
             (Feature::LabelPolicies, labels.is_some()),
             (Feature::Revisions, ensemble.iter().any(Ensemble::is_service_only)),
             (Feature::RulesService, rules_service.is_some()),

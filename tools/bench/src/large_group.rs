@@ -228,6 +228,7 @@ async fn read(fleet: Fleet, key: String) -> Result<()> {
         consistency: Some(v1::Consistency { kind: Some(kind) }),
         packed: false,
         extended_statuses: true,
+        max_input_lag_micros: None,
     };
     let read = fleet.call(|connection| {
         let request = request.clone();

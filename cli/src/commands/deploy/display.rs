@@ -103,6 +103,10 @@ pub(super) fn show(deployment: &v1::Deployment, output: Output) {
         Some(micros) => card.with("max staleness", format_time_span(micros)),
         None => card,
     };
+    let card = match spec.max_input_lag_micros {
+        Some(micros) => card.with("max input lag", format_time_span(micros)),
+        None => card,
+    };
     let card = match spec.log_sample {
         Some(share) => card.with("log sample", share),
         None => card,

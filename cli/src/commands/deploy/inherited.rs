@@ -90,6 +90,10 @@ pub(super) fn kept(given: &v1::DeploymentSpec, merged: &v1::DeploymentSpec) -> V
             "max_staleness",
             merged.max_staleness_micros != given.max_staleness_micros,
         ),
+        (
+            "max_input_lag",
+            merged.max_input_lag_micros != given.max_input_lag_micros,
+        ),
         ("rollout", given.rollout.is_none() && merged.rollout.is_some()),
         (
             "rollout limits",

@@ -6,7 +6,7 @@ use covey_client::Client;
 use covey_files::Batch;
 use covey_proto::convert::table;
 use covey_proto::v1;
-use covey_state::{DataType, Value};
+use covey_state::{DataType, TimeSpan, Value};
 use serde_json::Value as Json;
 
 use super::{AsOf, Rows, catalog, request_types};
@@ -20,6 +20,9 @@ pub struct Get {
     service: String,
     #[command(flatten)]
     rows: Rows,
+    /// Fail if the features may be further behind their sources and streams than this: at least 5s, or `any` to only show the lag
+    #[arg(long, value_name = "LENGTH", value_parser = lag_limit_micros)]
+    max_input_lag: Option<u64>,
 }
 
 impl Get {
@@ -45,15 +48,35 @@ impl Get {
             consistency: self.rows.consistency,
             packed: false,
             extended_statuses: true,
+            max_input_lag_micros: self.max_input_lag,
         };
         let reply = client.features().get_online_features(request).await?.into_inner();
+        let input_lag = reply.read_point.as_ref().and_then(|point| point.input_lag_micros);
+        if self.max_input_lag.is_some() && input_lag.is_none() {
+            return Err(CliError::rejected(
+                "this node does not support --max-input-lag".to_owned(),
+                "upgrade it to release 0.5",
+            ));
+        }
         let columns = cell::columns_of(reply.features.unwrap_or_default())?;
         listing(&columns, &reply.statuses).print(output);
         if let Some(point) = reply.read_point {
             print_notice(&format!("staleness: {}", consistency::staleness(&point)));
         }
+        match input_lag {
+            Some(u64::MAX) => print_notice("input lag: unknown"),
+            Some(micros) => print_notice(&format!("input lag: {} ms", micros / 1_000)),
+            None => {}
+        }
         Ok(())
     }
+}
+
+fn lag_limit_micros(text: &str) -> Result<u64, String> {
+    if text == "any" {
+        return Ok(u64::MAX);
+    }
+    Ok(text.parse::<TimeSpan>()?.micros().unsigned_abs())
 }
 
 fn row_timestamps(batch: &Batch, column: &str) -> Result<Vec<i64>, CliError> {

@@ -82,6 +82,16 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         card.with("stream", view.stream.clone())
     };
     let card = with_indexes_and_grants(card, view);
+    let card = match installed.fill {
+        None => card,
+        Some(fill) => {
+            let bound = if fill.has_more { "at least " } else { "" };
+            card.with(
+                "filled events",
+                format!("{} of {bound}{}", fill.events_done, fill.events_found),
+            )
+        }
+    };
     let card = match &installed.backfill {
         None => card,
         Some(backfill) => card

@@ -362,6 +362,7 @@ pub(super) struct DeploymentDefinition {
     log_retention: Option<TimeSpan>,
     log_sample: Option<f64>,
     max_staleness: Option<TimeSpan>,
+    max_input_lag: Option<TimeSpan>,
     labels: Option<super::labels::LabelsDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     outputs: Vec<super::outputs::OutputDefinition>,
@@ -411,6 +412,7 @@ impl TryFrom<DeploymentDefinition> for v1::DeploymentSpec {
             log_retention_micros: deployment.log_retention.map(TimeSpan::micros),
             log_sample: deployment.log_sample,
             max_staleness_micros: deployment.max_staleness.map(TimeSpan::micros),
+            max_input_lag_micros: deployment.max_input_lag.map(TimeSpan::micros),
             labels: deployment.labels.map(v1::LabelPolicy::try_from).transpose()?,
             outputs: super::outputs::to_wire(deployment.outputs)?,
             rules_service: deployment.rules_service.unwrap_or_default(),

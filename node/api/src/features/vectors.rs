@@ -4,6 +4,7 @@ use covey_auth::PiiPolicy;
 use covey_features::consistency::Freshness;
 use covey_features::group::{FeatureStatus, column_pool};
 use covey_features::online::{self, OnlineRead, OnlineRows, OnlineVectors};
+use covey_features::{completeness, input_lag};
 use covey_http::arrow_table::{self, TableFormat};
 use covey_proto::convert::packed;
 use covey_proto::v1;
@@ -49,6 +50,8 @@ async fn read_encoded(
     pii_policy: &PiiPolicy,
     mut request: v1::GetOnlineFeaturesRequest,
 ) -> Result<Vec<u8>, Failure> {
+    let lag_limit = request.max_input_lag_micros.map(input_lag::limit_from_wire);
+    let lag_limit = lag_limit.transpose()?;
     let format = TableFormat::of(request.entities.as_ref());
     let rows =
         crate::conversion::service_rows(ctx, caller, &request.service, request.entities.take()).await?;
@@ -66,6 +69,11 @@ async fn read_encoded(
         model: None,
     };
     let mut found = online::read_vectors(ctx, caller, read).await?;
+    if let Some(limit) = lag_limit {
+        let subject = || format!("service `{}`", request.service);
+        let views = completeness::views_of(&found.plan);
+        input_lag::check(ctx, caller, subject, &views, limit, &mut found.read_point).await?;
+    }
     if has_basic_statuses {
         // Released Python clients fail on a status that they do not know.
         let statuses = found.vectors.statuses.iter_mut().flatten();

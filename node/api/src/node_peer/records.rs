@@ -117,5 +117,6 @@ fn wire_point(point: ReadPoint) -> v1::ReadPoint {
         }],
         staleness_micros: u64::try_from(point.staleness.as_micros()).unwrap_or(u64::MAX),
         incomplete_views: Vec::new(),
+        input_lag_micros: None,
     }
 }

@@ -364,6 +364,7 @@ pub(super) mod tests {
             log_predictions: true,
             log_retention_micros: None,
             max_staleness_micros: None,
+            max_input_lag_micros: None,
             rules_service: None,
             log_sample: None,
             outputs: Vec::new(),

@@ -74,6 +74,7 @@ pub(super) async fn serve_with_schemas(
         positions,
         staleness_micros,
         incomplete_views: Vec::new(),
+        input_lag_micros: None,
     });
     let values = group_client::encode(&reply);
     if values.len() > MESSAGE_BYTES_MAX - ENVELOPE_BYTES {

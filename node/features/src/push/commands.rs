@@ -209,7 +209,13 @@ fn split(
     raw.retain(|row, _| skipped.is_none_or(|skipped| !skipped[*row]));
     let keyless_rows: Vec<usize> = raw.keys().copied().filter(lacks_key).collect();
     // A note about a keyless row says which rows came before it, so rows with such notes cannot be sorted by entity.
-    let mut parts = if push.bulk && keyless_rows.is_empty() {
+    // A partition's batch must be cut alike in every attempt, although the skipped rows depend on the stream's other views.
+    let is_partition = matches!(&trace, Some(Trace::Source(source)) if source.unit.is_partition());
+    let may_have_notes = match skipped {
+        Some(_) if is_partition => (0..rows.len()).any(|row| lacks_key(&row)),
+        Some(_) | None => !keyless_rows.is_empty(),
+    };
+    let mut parts = if push.bulk && !may_have_notes {
         routing::split_by_entity(rows, &sizes, (key_types.as_slice(), view.span), keyless)
     } else {
         routing::split(rows, &sizes, group_of, keyless)
@@ -265,10 +271,15 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
     let omitted = metadata.omitted.clone();
     let schema_version = view.schema_version;
     let view = view.id;
-    let is_columnar =
-        metadata.version.supports(ClusterFeature::ColumnarHistory) && rows.len() >= COLUMNAR_ROWS_MIN;
+    let version = metadata.version;
+    let is_columnar = match &part.provenance {
+        None => version.supports(ClusterFeature::ColumnarHistory) && rows.len() >= COLUMNAR_ROWS_MIN,
+        // Even a few rows, because only this form can be merged with other partitions.
+        Some(Provenance::Source(_)) => version.supports(ClusterFeature::ColumnarSources),
+        Some(Provenance::Replay(_)) => false,
+    };
     let mut packed = part.packed.take();
-    if packed.is_none() && is_columnar && part.provenance.is_none() {
+    if packed.is_none() && is_columnar {
         packed = PackedRows::new(&rows, &copies);
     }
     if let Some(rows) = packed {
@@ -281,6 +292,7 @@ pub(super) fn command(view: &InstalledView, metadata: &RowMetadata, part: &mut P
             omitted,
             partial: metadata.partial,
             marks,
+            provenance: part.provenance.take(),
         }));
     }
     match part.provenance.take() {

@@ -7,6 +7,7 @@
 //! Invariant: every fragment has the part's request id, and each row is counted once. See [`covey_state::topology::split::Fragments`].
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -17,13 +18,16 @@ use covey_state::machine::output::CommandOutput;
 use covey_state::row::IncomingRow;
 use covey_state::rows::dead_letter::{KeylessRow, Provenance, SourcePositions};
 use covey_state::topology::split::{Fragment, Fragments, SlotTable, slot_of_key};
-use covey_state::{Command, GroupId, Rejection, RequestId};
+use covey_state::{Command, GroupId, Rejection, Request, RequestId};
 use futures::future::join_all;
 
 use super::PushSummary;
 use super::commands::{RowMetadata, command};
 use super::routing::Part;
 use super::warnings::{self, AffectedRows};
+
+/// How long a partition's part waits for those of the other partitions, whose writers propose at the same time.
+const LINGER: Duration = Duration::from_millis(1);
 
 /// Writes a part, and adds what was written to `summary`, also if it fails.
 pub(super) async fn write(
@@ -37,7 +41,7 @@ pub(super) async fn write(
     if is_whole {
         let whole = command(view, metadata, &mut part);
         let mut request = ctx.groups.request(caller, id.clone(), whole);
-        match ctx.groups.submit(caller, part.group, &mut request).await {
+        match submit(ctx, caller, view, part.group, &mut request).await {
             Ok(applied) if !matches!(applied.response, CommandOutput::Fragment(..)) => {
                 summary.add(summarize(view, &applied.response, &part.origins)?, 0);
                 summary.add(position_of(&applied), 0);
@@ -77,7 +81,8 @@ async fn write_fragments(
         let mut proposals = Vec::with_capacity(sent.len());
         for fragment in &sent {
             let selected = command(view, metadata, &mut select(part, fragment, metadata.keyless));
-            proposals.push(ctx.groups.propose(caller, fragment.group, id.clone(), selected));
+            let mut request = ctx.groups.request(caller, id.clone(), selected);
+            proposals.push(async move { submit(ctx, caller, view, fragment.group, &mut request).await });
         }
         let results = join_all(proposals).await;
         let mut moved = Vec::new();
@@ -118,6 +123,26 @@ async fn write_fragments(
     }
 }
 
+/// Proposes a command. In a view without an event key, it may share its entry with those of other partitions.
+async fn submit(
+    ctx: &Context,
+    caller: &Caller,
+    view: &InstalledView,
+    group: GroupId,
+    request: &mut Request,
+) -> Result<AppliedCommand, Failure> {
+    if merges_partitions(view) {
+        ctx.groups.submit_combined(caller, group, request, LINGER).await
+    } else {
+        ctx.groups.submit(caller, group, request).await
+    }
+}
+
+/// Whether the groups of this view can store the batches of several partitions as one.
+pub fn merges_partitions(view: &InstalledView) -> bool {
+    view.definition.event_key.is_empty() && !view.definition.stores_stream()
+}
+
 /// Whether the part has [notes about keyless rows](super::trace::Trace::attach). Every descendant needs those, even if it gets no rows.
 fn has_notes(part: &Part) -> bool {
     matches!(&part.provenance, Some(Provenance::Source(source)) if !source.keyless.is_empty())
@@ -149,7 +174,10 @@ fn slots_of(view: &InstalledView, part: &Part) -> Vec<u16> {
 fn restore(part: &mut Part, whole: Command) {
     match whole {
         Command::PushRows { rows, .. } => part.rows = rows,
-        Command::PushColumns(push) => part.packed = Some(push.rows),
+        Command::PushColumns(push) => {
+            part.packed = Some(push.rows);
+            part.provenance = push.provenance;
+        }
         Command::PushTraced(push) => {
             let push = *push;
             part.rows = push.rows;

@@ -134,7 +134,7 @@ pub struct SourceRows<'a> {
 /// How the groups recognize rows that a source reads a second time. `bulk` is as in [`ClientPush::bulk`].
 pub enum Redelivery {
     /// By the batch's ID. Every attempt must have the same rows.
-    SameId,
+    SameId { bulk: bool },
     /// By comparing rows with these [copy numbers](Copies) with the stored ones.
     Copies { copies: Vec<u32>, bulk: bool },
     /// By comparing the rows of the whole upload, in order, with the stored versions of their events.

@@ -204,13 +204,12 @@ fn from_source(ctx: &Context, batch: SourceBatch<'_>) -> Result<Prepared, Failur
             ..ViewRows::new(&table.rows)
         };
         match &table.redelivery {
-            Redelivery::SameId => {}
             Redelivery::Copies { copies, bulk } => {
                 input.copies = copies;
                 input.bulk = *bulk;
             }
             Redelivery::Upload(upload) => input.upload = Some(*upload),
-            Redelivery::DistinctEvents { bulk } => input.bulk = *bulk,
+            Redelivery::SameId { bulk } | Redelivery::DistinctEvents { bulk } => input.bulk = *bulk,
         }
         let upload = input.upload;
         let trace = table.trace.map(|trace| Trace::Source(Box::new(trace)));

@@ -1,5 +1,7 @@
 //! Derives a source's state from its record. Pure.
 
+use std::time::Duration;
+
 use covey_files::format_timestamp;
 use covey_proto::v1::SourceState;
 use covey_state::Timestamp;
@@ -60,6 +62,30 @@ impl Health {
     /// Whether the lag exceeds its limit.
     pub(super) const fn is_lagging(&self) -> bool {
         self.lag.micros > self.lag_max_micros
+    }
+
+    /// The age at `now` of the oldest input that is not stored yet. `None` if that is unknown: a reader has failed, or has not seen all input.
+    pub(super) fn unread_age(&self, record: &SourceRecord, lanes: u32, now: Timestamp) -> Option<Duration> {
+        if self.error.is_some() || self.silent_since.is_some() || self.failed > 0 {
+            return None;
+        }
+        let mut oldest = now;
+        for lane in 0..lanes {
+            let report = record.status.lanes.get(&lane)?;
+            if report.lag.is_lower_bound {
+                return None;
+            }
+            if report.lag.micros > 0 {
+                oldest = oldest.min(report.reported_at.plus_micros(-report.lag.micros));
+            }
+        }
+        Some(Self::age(oldest, now))
+    }
+
+    /// The time from `at` to `now`; zero if `at` is later.
+    pub(super) fn age(at: Timestamp, now: Timestamp) -> Duration {
+        let micros = now.micros().saturating_sub(at.micros());
+        Duration::from_micros(u64::try_from(micros).unwrap_or(0))
     }
 
     /// The most severe state that applies.
@@ -128,6 +154,7 @@ mod tests {
                 pending: 10,
                 unit: LagUnit::Messages,
                 micros: lag * MINUTE,
+                is_lower_bound: false,
             },
         };
         SourceRecord {
@@ -177,6 +204,15 @@ mod tests {
         assert_eq!(health.state(), SourceState::Lagging);
         record.source.options.lag_max_micros = Some(6 * MINUTE);
         assert_eq!(after(1, &record).state(), SourceState::Running);
+    }
+
+    #[test]
+    fn unread_input_ages_after_its_report_and_is_unknown_without_one() {
+        let age =
+            |record: &SourceRecord| after(2, record).unread_age(record, 2, START.plus_micros(2 * MINUTE));
+        assert_eq!(age(&record(&[(1, 0), (1, 0)])), Some(Duration::ZERO));
+        assert_eq!(age(&record(&[(1, 6), (2, 3)])), Some(Duration::from_secs(420)));
+        assert_eq!(age(&record(&[(1, 0)])), None);
     }
 
     #[test]

@@ -218,6 +218,9 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
 /// Reads what is new, and reports the outcome.
 async fn poll(session: &IngestSession, state: &mut ReaderState, until: Instant) -> Result<(), IngestError> {
     let read = read_new(session, state, until).await;
+    if read.is_ok() && !session.record.source.is_topic() {
+        session.confirm_lag();
+    }
     let message = match &read {
         Ok(()) => String::new(),
         Err(error) if is_conflict(error) => return read,

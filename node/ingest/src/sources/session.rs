@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use covey_cluster::Consistency;
 use covey_features::schema::{self, Destination};
+use covey_proto::v1::SourceState;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::EventRoles;
@@ -88,9 +89,14 @@ impl IngestSession {
         let lanes = &record.status.lanes;
         let lane = share.lanes().first().and_then(|lane| lanes.get(lane));
         let is_known = share.lanes().iter().all(|lane| lanes.contains_key(lane));
+        let mut lag = lane.map(|lane| lane.lag).unwrap_or_default();
+        if catalog.version().supports(ClusterFeature::InputLag) {
+            let state = super::status::health(context, &record).state();
+            lag.is_lower_bound |= !is_known || matches!(state, SourceState::Stopped | SourceState::Degraded);
+        }
         let health = ReportState {
             error: lane.map_or(&record.trouble, |lane| &lane.error).clone(),
-            lag: lane.map(|lane| lane.lag).unwrap_or_default(),
+            lag,
             reported: match lane {
                 Some(lane) if is_known => Some((lane.reported_at, lane.lag)),
                 _ => None,
@@ -287,11 +293,24 @@ impl IngestSession {
             Some(oldest) if pending > 0 => now.saturating_sub(oldest.micros()).max(0),
             _ => 0,
         };
-        self.health().lag = Lag {
+        let mut health = self.health();
+        health.lag = Lag {
             pending,
             unit,
             micros,
+            ..health.lag
         };
+    }
+
+    /// Records that the lag covers all input.
+    pub(super) fn confirm_lag(&self) {
+        self.health().lag.is_lower_bound = false;
+    }
+
+    /// Records that some input has not been seen by this reader. That only matters if an earlier one left a backlog.
+    pub(super) fn doubt_lag(&self) {
+        let mut health = self.health();
+        health.lag.is_lower_bound |= health.lag.micros > 0 && self.version.supports(ClusterFeature::InputLag);
     }
 
     /// Reports the error that stops the reader, or clears it with an empty string. Writes to the log only if that is news, so it
@@ -422,7 +441,8 @@ impl ReportState {
         let age = now.micros().saturating_sub(at.micros());
         let age = Duration::from_micros(u64::try_from(age).unwrap_or(0));
         let has_caught_up = lag.pending > 0 && self.lag.pending == 0;
-        has_caught_up || age >= HEARTBEAT_INTERVAL || age >= LAG_INTERVAL && lag != self.lag
+        let is_confirmed = lag.is_lower_bound && !self.lag.is_lower_bound;
+        has_caught_up || is_confirmed || age >= HEARTBEAT_INTERVAL || age >= LAG_INTERVAL && lag != self.lag
     }
 }
 

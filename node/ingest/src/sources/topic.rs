@@ -9,6 +9,7 @@ mod decoding;
 mod fetcher;
 mod history;
 mod memory;
+mod rounds;
 mod settings;
 mod stored;
 mod subscription;
@@ -39,6 +40,8 @@ use self::decoding::Prepared;
 use self::fetcher::FetchContext;
 use self::memory::SourceMemory;
 pub(super) use self::memory::TopicMemory;
+use self::rounds::Rounds;
+pub(super) use self::rounds::Seat;
 use self::subscription::Subscription;
 use self::writer::{ComparedRows, PartitionWriter, Poll, is_own};
 use super::session::IngestSession;
@@ -195,6 +198,7 @@ impl ReaderState {
             subscription,
             fetching: &fetching,
             compared: &self.compared,
+            rounds: Rounds::default(),
             end: CancellationToken::new(),
         };
         let mut writers = Vec::with_capacity(self.writers.len());
@@ -217,12 +221,14 @@ impl ReaderState {
         self.writers
             .retain(|number, writer| own.contains_key(number) && writer.is_current(mark(number)));
         if let Some(subscription) = &self.subscription {
-            subscription
-                .status()
-                .partitions
-                .retain(|number, _| own.contains_key(number));
+            let mut status = subscription.status();
+            status.partitions.retain(|number, _| own.contains_key(number));
+            for number in own.keys().filter(|it| !self.writers.contains_key(it)) {
+                status.partitions.entry(*number).or_default().has_batch = false;
+            }
         }
         if own.is_empty() {
+            session.confirm_lag();
             session.set_lag(0, LagUnit::Messages, None);
         }
         if !own

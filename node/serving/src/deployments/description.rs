@@ -117,6 +117,7 @@ mod tests {
             log_retention_micros: None,
             log_sample: None,
             max_staleness_micros: None,
+            max_input_lag_micros: None,
             rules_service: None,
             retrieval: None,
             outputs: Vec::new(),

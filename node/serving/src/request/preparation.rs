@@ -79,8 +79,9 @@ pub(crate) async fn fetch_features<'a>(
                 consistency: query.consistency.clone(),
                 model: Some(&version.spec.signature),
             };
-            let found = online::read(context, caller, request).await?;
-            staleness::check(context, &query.deployment, &found.read_point)?;
+            let mut found = online::read(context, caller, request).await?;
+            let views = || covey_features::completeness::views_of(&found.plan);
+            staleness::check(context, caller, &query.deployment, views, &mut found.read_point).await?;
             (Cow::Owned(found.features), found.read_point, Some(found.plan))
         }
         (None, false) => {

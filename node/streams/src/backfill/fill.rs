@@ -40,6 +40,18 @@ const PAGE_TIME: Duration = Duration::from_secs(3);
 /// Where each unfinished group's next page begins.
 type Places = BTreeMap<GroupId, Place>;
 
+/// How far a view's fill has got since this node began or resumed it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FillProgress {
+    pub view: ViewId,
+    /// The events that the view has received.
+    pub done: u64,
+    /// The events that the scans have found.
+    pub found: u64,
+    /// Whether a part of the stream has not been scanned.
+    pub has_more: bool,
+}
+
 pub(super) struct Fill {
     pub(super) stream: ViewId,
     /// The views' cursors, by view and schema version.
@@ -122,6 +134,16 @@ impl Fill {
     /// Whether beginning again would repeat more than a scan.
     pub(super) const fn has_derived(&self) -> bool {
         self.total > 0
+    }
+
+    pub(super) fn progress(&self) -> impl Iterator<Item = FillProgress> {
+        let pending = self.run.len() - self.derived.unwrap_or(0);
+        self.views.keys().map(move |(view, _)| FillProgress {
+            view: *view,
+            done: self.total as u64,
+            found: (self.total + pending) as u64,
+            has_more: !self.unscanned.is_empty(),
+        })
     }
 
     pub(super) fn is_finished(&self) -> bool {

@@ -216,6 +216,7 @@ class Deployment(Normalized):
     log_retention: Duration | None = None
     log_sample: float | None = None
     max_staleness: Duration | None = None
+    max_input_lag: Duration | None = None
     labels: LabelPolicy | None = None
     outputs: Sequence[Output] = ()
     rules_service: ServiceName | None = None
@@ -255,6 +256,8 @@ class Deployment(Normalized):
             spec.log_retention_micros = duration_micros("log_retention", self.log_retention)
         if self.max_staleness is not None:
             spec.max_staleness_micros = duration_micros("max_staleness", self.max_staleness)
+        if self.max_input_lag is not None:
+            spec.max_input_lag_micros = duration_micros("max_input_lag", self.max_input_lag)
         return spec
 
     def _ensemble(self) -> serving.Ensemble | None:

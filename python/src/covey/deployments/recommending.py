@@ -11,7 +11,7 @@ from ..calls.references import DeploymentName
 from ..definitions.retrieval import checked_count
 from ..errors import InvalidError
 from ..features import freshness
-from ..features.freshness import Consistency, by_group, incomplete_views, staleness
+from ..features.freshness import Consistency, by_group, incomplete_views, input_lag, staleness
 from ..frame import Frame, given_columns, unused_name
 from ..transport import api, effects
 from ..transport.effects import Plan
@@ -49,6 +49,8 @@ class Recommendations(Frame):
         self.staleness = staleness([reply.read_point])
         # The views that may lack events of these entities, until the recovery of their stream ends.
         self.incomplete_views = incomplete_views([reply.read_point])
+        # With the deployment's `max_input_lag`: how many seconds they were behind their sources and streams.
+        self.input_lag = input_lag([reply.read_point])
 
     def _summary(self) -> str:
         return f"[{len(self)} items, by {self.model} version {self.version}]"

@@ -17,7 +17,7 @@ from ..calls.references import DeploymentName, ViewName
 from ..catalog.declared import EVENT_TIME, Inputs, deployment_inputs, invalidate_schemas
 from ..errors import InvalidError, warn
 from ..features import freshness
-from ..features.freshness import Consistency, incomplete_views, read_positions, staleness
+from ..features.freshness import Consistency, incomplete_views, input_lag, read_positions, staleness
 from ..frame import Columns, Data, Frame, as_table, combined, given_columns, unused_name
 from ..importing.signature import EMBEDDING, is_vector
 from ..transport import api, effects
@@ -76,6 +76,8 @@ class Predictions(Frame):
         self.staleness = staleness(points)
         # The views that may lack events of these entities, until the recovery of their stream ends.
         self.incomplete_views = incomplete_views(points)
+        # With the deployment's `max_input_lag`: how many seconds they were behind their sources and streams.
+        self.input_lag = input_lag(points)
         # With `explain`: each input's contribution to a row's margin, and the base value (`expected`), which
         # is the margin when no input is known.
         self.explanations = Frame(explanations)

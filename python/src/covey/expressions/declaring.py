@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import json
 import time
 from collections.abc import Iterable, Sequence
@@ -16,6 +17,7 @@ from ..transport import api, effects
 from ..transport.effects import Plan
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2 as features
+from .fill_progress import showing_fills
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -62,16 +64,17 @@ def declare(
     service: features.FeatureService,
 ) -> None:
     """Applies a service, and atomically adds what its views lack."""
-    catalog = _after_backfills(client, views)
-    for remaining in reversed(range(_ATTEMPTS_MAX)):
-        try:
-            apply(client, _changes(catalog, entities, views, service), atomic=True)
-            break
-        except (InvalidError, StateError, ConflictError):
-            # Another client may have added a feature, which its service keeps us from dropping.
-            previous, catalog = catalog, _after_backfills(client, views)
-            if catalog.views == previous.views or not remaining:
-                raise
+    with showing_fills(functools.partial(run, client), {it.name for it in views}):
+        catalog = _after_backfills(client, views)
+        for remaining in reversed(range(_ATTEMPTS_MAX)):
+            try:
+                apply(client, _changes(catalog, entities, views, service), atomic=True)
+                break
+            except (InvalidError, StateError, ConflictError):
+                # Another client may have added a feature, which its service keeps us from dropping.
+                previous, catalog = catalog, _after_backfills(client, views)
+                if catalog.views == previous.views or not remaining:
+                    raise
 
 
 def apply(client: Client, definitions: Iterable[wire.Definition], *, atomic: bool = False) -> None:

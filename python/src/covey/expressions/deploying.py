@@ -31,6 +31,7 @@ _SETTINGS = {
     "log_predictions": ("log_predictions",),
     "log_retention": ("log_retention_micros",),
     "log_sample": ("log_sample",),
+    "max_input_lag": ("max_input_lag_micros",),
     "max_staleness": ("max_staleness_micros",),
     "queue_limit": ("queue_limit",),
     "replicas": ("replicas", "scaling"),

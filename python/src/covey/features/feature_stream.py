@@ -32,6 +32,7 @@ if TYPE_CHECKING:
 
     from ..transport.asyncio_connection import AsyncConnection
     from ..transport.connection import Connection
+    from ..values.durations import Duration
     from ..values.tables import Rows
     from ..values.timestamps import AsOf
     from .freshness import Consistency
@@ -60,9 +61,12 @@ class FeatureStream:
         time: AsOf = None,
         as_of: AsOf = None,
         consistency: Consistency = None,
+        max_input_lag: Duration | None = None,
     ) -> Features:
         """Reads a feature service, like `Client.features`."""
-        plan = _read_features(service, entities, time=time, as_of=as_of, consistency=consistency)
+        plan = _read_features(
+            service, entities, time=time, as_of=as_of, consistency=consistency, max_input_lag=max_input_lag
+        )
         return self._connection.run(plan, self._call)
 
     def _call(self, rpc: Call[T]) -> T | None:
@@ -116,9 +120,12 @@ class AsyncFeatureStream:
         time: AsOf = None,
         as_of: AsOf = None,
         consistency: Consistency = None,
+        max_input_lag: Duration | None = None,
     ) -> Features:
         """Reads a feature service, like `AsyncClient.features`."""
-        plan = _read_features(service, entities, time=time, as_of=as_of, consistency=consistency)
+        plan = _read_features(
+            service, entities, time=time, as_of=as_of, consistency=consistency, max_input_lag=max_input_lag
+        )
         return await self._connection.run(plan, self._call)
 
     async def _call(self, rpc: Call[T]) -> T | None:

@@ -10,7 +10,7 @@ from typing import Literal, TypeAlias
 from ..errors import InvalidError
 from ..transport import effects
 from ..transport.effects import Plan
-from ..values.durations import duration_micros
+from ..values.durations import Duration, duration_micros
 from ..wire import common_pb2 as common
 
 # `"local"` reads the responding node's state. `"linearizable"` sees every previously acknowledged write. A
@@ -91,6 +91,21 @@ def read_positions(points: Iterable[common.ReadPoint]) -> Positions:
 def incomplete_views(points: Iterable[common.ReadPoint]) -> list[str]:
     """The views that were incomplete after a recovery in any of these reads."""
     return sorted({view for point in points for view in point.incomplete_views[:]})
+
+
+def lag_limit_micros(limit: Duration | None) -> int | None:
+    """Converts a `max_input_lag` to its wire form, in which `"any"` is the largest number."""
+    if limit is None:
+        return None
+    return _UNKNOWN if limit == "any" else duration_micros("max_input_lag", limit)
+
+
+def input_lag(points: Iterable[common.ReadPoint]) -> float | None:
+    """The largest input lag of these reads in seconds: infinite if unknown, and `None` if not requested."""
+    reported = [point.input_lag_micros for point in points if point.HasField("input_lag_micros")]
+    if not reported:
+        return None
+    return float("inf") if max(reported) == _UNKNOWN else max(reported) / 1e6
 
 
 def staleness(points: Iterable[common.ReadPoint]) -> float:

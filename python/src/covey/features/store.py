@@ -25,7 +25,7 @@ from ..catalog.declared import (
     view_keys,
     with_service_hint,
 )
-from ..errors import InvalidError, NotFoundError, warn
+from ..errors import InvalidError, NotFoundError, UnsupportedError, warn
 from ..frame import Data, Frame, combined, concat
 from ..presentation.display import Card
 from ..transport import api, effects
@@ -33,7 +33,7 @@ from ..transport.effects import Plan
 from ..values import columns, conversion, plain_rows
 from ..values.columns import TIMESTAMP
 from ..values.conventions import Option, options, replace_options, with_conventions
-from ..values.durations import Timestamp
+from ..values.durations import Duration, Timestamp
 from ..values.encoded_rows import EncodedRows
 from ..values.tables import Rows, Types, pages, to_original_table
 from ..values.timestamps import (
@@ -53,6 +53,8 @@ from .freshness import (
     by_group,
     consistency,
     incomplete_views,
+    input_lag,
+    lag_limit_micros,
     read_positions,
     record_writes,
     staleness,
@@ -115,6 +117,7 @@ class Features(Frame):
         positions: dict[int, int],
         staleness: float,
         incomplete_views: list[str] | None = None,
+        input_lag: float | None = None,
     ) -> None:
         super().__init__(arrow)
         self._codes = codes
@@ -124,6 +127,8 @@ class Features(Frame):
         self.staleness = staleness
         # The views that may lack events of these entities, until the recovery of their stream ends.
         self.incomplete_views = incomplete_views or []
+        # With `max_input_lag`: how many seconds the views are behind their sources and streams.
+        self.input_lag = input_lag
 
     @property
     def statuses(self) -> Frame:
@@ -576,6 +581,7 @@ def read_features(
     time: AsOf = None,
     as_of: AsOf = None,
     consistency: Consistency = None,
+    max_input_lag: Duration | None = None,
 ) -> Plan[Features]:
     """Reads a feature service, returning one feature vector per row.
 
@@ -586,7 +592,10 @@ def read_features(
             now.
         as_of: The same as `time`.
         consistency: The consistency level. Defaults to read-your-writes.
+        max_input_lag: Raise `UnavailableError` if the features may be further behind their sources and
+            streams than this. With `"any"`, the result only reports its `input_lag`.
     """
+    lag_limit = lag_limit_micros(max_input_lag)
     row = plain_rows.parse(entities) if time is None and as_of is None else None
     rows = row or to_original_table(entities)
     inputs = yield from service_inputs(service)
@@ -595,7 +604,7 @@ def read_features(
     if isinstance(table, pa.Table):
         yield from warn_about_unused_times(at, table, inputs.types)
     try:
-        return (yield from _features(service, table, at, consistency, inputs))
+        return (yield from _features(service, table, at, consistency, lag_limit, inputs))
     except NotFoundError as error:
         raise (yield from with_service_hint(error, service)) from None
     except InvalidError:
@@ -605,14 +614,19 @@ def read_features(
         if refreshed == inputs:
             raise
     table = plain_rows.for_types(rows, refreshed.types)
-    return (yield from _features(service, table, at, consistency, refreshed))
+    return (yield from _features(service, table, at, consistency, lag_limit, refreshed))
 
 
 def _features(
-    service: str, table: pa.Table | common.Table, time: TimeArgument, requested: Consistency, inputs: Inputs
+    service: str,
+    table: pa.Table | common.Table,
+    time: TimeArgument,
+    requested: Consistency,
+    lag_limit: int | None,
+    inputs: Inputs,
 ) -> Plan[Features]:
     if isinstance(table, common.Table):
-        return (yield from _features_of_row(service, table, requested))
+        return (yield from _features_of_row(service, table, requested, lag_limit))
     if not table.num_columns and not table.num_rows:
         table = pa.schema(inputs.types).empty_table()
     times = yield from resolve_as_of(time, table)
@@ -625,6 +639,7 @@ def _features(
             as_of_micros=micros or None,
             consistency=read_consistency,
             extended_statuses=True,
+            max_input_lag_micros=lag_limit,
         )
         for entities, micros in parts
     )
@@ -640,24 +655,33 @@ def _features(
         points.append(common.ReadPoint.FromString(reply.read_point.SerializeToString()))
 
     yield from effects.call_each(api.GET_ONLINE_FEATURES, requests, on_response)
-    return Features(
-        combined(tables),
-        functools.partial(_codes, statuses),
-        read_positions(points),
-        staleness(points),
-        incomplete_views(points),
-    )
+    return _result(combined(tables), functools.partial(_codes, statuses), points, lag_limit)
 
 
-def _features_of_row(service: str, row: common.Table, requested: Consistency) -> Plan[Features]:
+def _features_of_row(
+    service: str, row: common.Table, requested: Consistency, lag_limit: int | None
+) -> Plan[Features]:
     request = features.GetOnlineFeaturesRequest(
-        service=service, entities=row, consistency=(yield from consistency(requested)), extended_statuses=True
+        service=service,
+        entities=row,
+        consistency=(yield from consistency(requested)),
+        extended_statuses=True,
+        max_input_lag_micros=lag_limit,
     )
     reply = yield from effects.call(api.GET_ONLINE_FEATURES, request)
     values, points = EncodedRows(reply.features.arrow), [reply.read_point]
     reply.ClearField("features")
     codes = functools.partial(_codes, [(reply.SerializeToString(), 1)])
-    return Features(values, codes, read_positions(points), staleness(points), incomplete_views(points))
+    return _result(values, codes, points, lag_limit)
+
+
+def _result(
+    values: Data, codes: Callable[[], pa.Table], points: list[common.ReadPoint], lag_limit: int | None
+) -> Features:
+    lag = None if lag_limit is None else input_lag(points)
+    if lag_limit is not None and lag is None:
+        raise UnsupportedError("this node does not support `max_input_lag`", "upgrade it to release 0.5")
+    return Features(values, codes, read_positions(points), staleness(points), incomplete_views(points), lag)
 
 
 def _read_pages(table: pa.Table, times: Timestamps) -> Iterator[tuple[common.Table, list[int]]]:

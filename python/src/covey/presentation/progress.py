@@ -18,7 +18,12 @@ def progress_callback(requested: bool | ProgressCallback) -> ProgressCallback:
     """Selects the progress callback: the given function, a terminal or notebook display, or a no-op."""
     if callable(requested):
         return requested
-    return _print_line if requested and (sys.stderr.isatty() or _is_notebook()) else _ignore
+    return _print_line if requested and has_display() else _ignore
+
+
+def has_display() -> bool:
+    """Whether a terminal or notebook would show progress."""
+    return sys.stderr.isatty() or _is_notebook()
 
 
 def _ignore(_label: str, _done: int, _total: int) -> None:

@@ -34,7 +34,7 @@ pub use covey_state::monitoring::monitor::RETAINED_WINDOWS_MAX;
 
 pub use self::labels::{EARLY_LABELS_MAX, RETAINED_OUTCOMES_MAX};
 pub(crate) use self::labels::{record_labels, submit_labels};
-pub(crate) use self::prediction_log::change_log;
+pub(crate) use self::prediction_log::{append as append_to_log, change_log};
 pub use self::predictions::RETAINED_PREDICTIONS_MAX;
 
 /// Maximum number of windows per flush.

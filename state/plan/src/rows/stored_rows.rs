@@ -34,8 +34,11 @@ pub(crate) fn count(draft: &mut Draft<'_>, request: &Request, output: &CommandOu
         Command::PushRows {
             view, schema_version, ..
         } => (*view, *schema_version, refused.len()),
-        Command::PushColumns(push) => (push.view, push.schema_version, refused.len()),
-        // Clients send this command only to replay dead letters, which creates no new ones.
+        Command::PushColumns(push) if push.provenance.is_none() => {
+            (push.view, push.schema_version, refused.len())
+        }
+        // Clients send a provenance only to replay dead letters, which creates no new ones.
+        Command::PushColumns(push) => (push.view, push.schema_version, 0),
         Command::PushTraced(push) => (push.view, push.schema_version, 0),
         _ => return Ok(()),
     };

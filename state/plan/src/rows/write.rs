@@ -126,8 +126,8 @@ impl<'a> Write<'a> {
         fields.write(request, Origin::Client(fields.push()))
     }
 
-    /// Decodes [`covey_state::Command::PushColumns`].
-    pub(crate) fn columnar(request: &'a RequestId, push: &'a ColumnarPush) -> Self {
+    /// Decodes [`covey_state::Command::PushColumns`], unless it has a provenance without one entry per row.
+    pub(crate) fn columnar(request: &'a RequestId, push: &'a ColumnarPush) -> Result<Self, Rejection> {
         let fields = PushFields {
             view: push.view,
             schema_version: push.schema_version,
@@ -139,7 +139,10 @@ impl<'a> Write<'a> {
             partial: push.partial,
             marks: &push.marks,
         };
-        Self::pushed(request, &fields)
+        match &push.provenance {
+            None => Ok(Self::pushed(request, &fields)),
+            Some(provenance) => fields.traced(request, provenance, push.rows.count().unwrap_or(0)),
+        }
     }
 
     /// Decodes [`covey_state::Command::PushTraced`], unless its provenance does not have one entry per row.
@@ -155,20 +158,7 @@ impl<'a> Write<'a> {
             partial: traced.partial,
             marks: &traced.marks,
         };
-        let push = fields.push();
-        let described = match &traced.provenance {
-            Provenance::Source(read) => read.positions.len(),
-            Provenance::Replay(letters) => letters.len(),
-        };
-        ensure(described == traced.rows.len(), "provenance", || {
-            format!("{described} entries for {} rows", traced.rows.len())
-        })?;
-        let origin = match &traced.provenance {
-            Provenance::Source(read) if read.unit.is_partition() => Origin::Partition(push, read),
-            Provenance::Source(read) => Origin::File(push, read),
-            Provenance::Replay(letters) => Origin::Replay(push, letters),
-        };
-        Ok(fields.write(request, origin))
+        fields.traced(request, &traced.provenance, traced.rows.len())
     }
 
     /// Decodes [`covey_state::rows::derivation::StreamCommand::Derive`].
@@ -187,9 +177,13 @@ impl<'a> Write<'a> {
         }
     }
 
-    /// Adds the copy numbers of a client's packed rows, which are known only once the rows are decoded.
+    /// Adds the copy numbers of packed rows, which are known only once the rows are decoded.
     pub(super) const fn with_copies(mut self, copies: &'a [u32]) -> Self {
-        if let Origin::Client(push) = &mut self.origin {
+        if let Origin::Client(push)
+        | Origin::File(push, _)
+        | Origin::Partition(push, _)
+        | Origin::Replay(push, _) = &mut self.origin
+        {
             push.counting = match push.counting {
                 Counting::Recorded { .. } => Counting::Recorded { copies },
                 Counting::EveryRow | Counting::Numbered(_) => Counting::numbered(copies),
@@ -290,6 +284,29 @@ impl<'a> PushFields<'a> {
             upload: self.marks.upload,
             rules: self.marks.rules.as_deref(),
         }
+    }
+
+    /// The write of this many rows from a source or a replay.
+    fn traced(
+        &self,
+        request: &'a RequestId,
+        provenance: &'a Provenance,
+        rows: usize,
+    ) -> Result<Write<'a>, Rejection> {
+        let push = self.push();
+        let described = match provenance {
+            Provenance::Source(read) => read.positions.len(),
+            Provenance::Replay(letters) => letters.len(),
+        };
+        ensure(described == rows, "provenance", || {
+            format!("{described} entries for {rows} rows")
+        })?;
+        let origin = match provenance {
+            Provenance::Source(read) if read.unit.is_partition() => Origin::Partition(push, read),
+            Provenance::Source(read) => Origin::File(push, read),
+            Provenance::Replay(letters) => Origin::Replay(push, letters),
+        };
+        Ok(self.write(request, origin))
     }
 
     const fn write(&self, request: &'a RequestId, origin: Origin<'a>) -> Write<'a> {

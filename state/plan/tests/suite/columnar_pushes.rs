@@ -31,6 +31,7 @@ fn columnar(rows: PackedRows) -> Command {
         omitted: BTreeSet::new(),
         partial: false,
         marks: RowMarks::default(),
+        provenance: None,
     }))
 }
 

@@ -272,7 +272,7 @@ fn alert_remains_only_while_the_full_window_has_drifted() {
 const FLUSH: u64 = 1 << 50;
 
 /// One group's part of a flush, with these numbers for ids.
-fn append(flush: u64, ids: impl IntoIterator<Item = u8>) -> Command {
+pub(crate) fn append(flush: u64, ids: impl IntoIterator<Item = u8>) -> Command {
     let rows = rows(ids, START);
     let group = GroupId::new(1);
     let groups = vec![group; rows.len()];

@@ -321,6 +321,7 @@ pub(crate) fn deployment(replicas: u32) -> Deployment {
         log_retention_micros: None,
         log_sample: None,
         max_staleness_micros: None,
+        max_input_lag_micros: None,
         rules_service: None,
         retrieval: None,
         outputs: Vec::new(),

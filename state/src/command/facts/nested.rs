@@ -234,7 +234,7 @@ pub(super) fn source(command: &SourceCommand) -> Facts<'_> {
         SourceCommand::Put(source) => definitions::source(source),
         SourceCommand::Remove(name) => facts(Sources.since(), alter("remove source").on_part(Cluster, "source", name), Nothing),
         SourceCommand::Report(_, _, _) => facts(Sources.since(), INTERNAL, Nothing),
-        SourceCommand::Advance(_, _) => facts(SourceOptions.since(), INTERNAL, Nothing),
+        SourceCommand::Advance(_, it) => facts(needs([(SourceOptions, true), (InputLag, it.lag.is_lower_bound)]), INTERNAL, Nothing),
     }
 }
 

@@ -68,6 +68,7 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         | Command::PushRows { .. }
         | Command::PushTraced(_)
         | Command::PushColumns(_)
+        | Command::Combine(_)
         | Command::UpdateLetters(_)
         | Command::Stream(_)
         | Command::FlushDrift { .. }

@@ -213,5 +213,11 @@ features! {
         AnomalyModels,
         /// One log entry with the derived rows of several views.
         CombinedDerivations,
+        /// One log entry with the requests of several partitions or deployments.
+        CombinedRequests,
+        /// A source's rows are encoded by column, and a topic's batches are sorted by entity.
+        ColumnarSources,
+        /// A deployment's limit on the lag of sources and streams, and readers that report an incomplete lag as such.
+        InputLag,
     }
 }

@@ -68,6 +68,10 @@ pub struct Lag {
     /// The age of the oldest one, in microseconds.
     #[n(2)]
     pub micros: i64,
+    /// Whether older input may be unread, because the reader has not seen all of it since its start or an outage. Since cluster version 5.
+    #[cbor(n(3), skip_if = "crate::machine::request::is_false")]
+    #[serde(skip)]
+    pub is_lower_bound: bool,
 }
 
 /// What [`Lag::pending`] counts.

@@ -10,19 +10,20 @@ use covey_features::schema;
 use covey_files::{Batch, ColumnSelection, DuplicateCounter, EventColumns, RowLocation};
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
-use covey_state::Value;
 use covey_state::catalog::InstalledView;
 use covey_state::producer::SOURCE_PREFIX;
 use covey_state::row::DELETED;
 use covey_state::rows::dead_letter::{Raw, RawContent, RawMessage, SourceUnit};
 use covey_state::rows::marks::Upload;
 use covey_state::rows::source::Counts;
+use covey_state::{ClusterFeature, Value};
 use uuid::Uuid;
 
 use super::IngestSession;
 use super::stream::{ViewBatch, divide};
 use crate::dead_letters;
 use crate::sources::READER;
+use crate::sources::topic::Seat;
 
 /// The input of a batch.
 #[derive(Clone, Copy)]
@@ -35,8 +36,8 @@ pub(in crate::sources) enum Origin<'a> {
 
 /// How a batch that is written again is recognized.
 pub(in crate::sources) enum Delivery<'a> {
-    /// By its id. Every attempt must have the same rows.
-    Once(PushId),
+    /// By its id. Every attempt must have the same rows. With a seat, the batch is proposed together with those of its round.
+    Once(PushId, Option<Seat<'a>>),
     /// By comparing its rows with the stored ones. The counter numbers equal rows across batches.
     Missing(&'a mut DuplicateCounter),
     /// By comparing the rows of the whole upload with the stored versions of their events.
@@ -92,6 +93,13 @@ impl IngestSession {
             .unwrap_or_default()
     }
 
+    /// Whether the groups can store the batches of several partitions as one.
+    pub(in crate::sources) fn merges_partitions(&self) -> bool {
+        let views = if self.is_stream() { &self.members } else { std::slice::from_ref(&self.view) };
+        self.version.supports(ClusterFeature::CombinedRequests)
+            && views.iter().any(|view| push::merges_partitions(view))
+    }
+
     /// The producer name for a partition.
     pub(in crate::sources) fn producer(&self, unit: &str) -> String {
         let record = &self.record;
@@ -136,14 +144,17 @@ impl IngestSession {
                 sent.push(rows);
             }
         }
-        let id = match delivery {
-            Delivery::Once(id) => id,
+        let (id, seat) = match delivery {
+            Delivery::Once(id, seat) => (id, seat),
             Delivery::Missing(_) | Delivery::Events(_) | Delivery::Distinct => {
-                PushId::Unique(Uuid::new_v4().as_u128())
+                (PushId::Unique(Uuid::new_v4().as_u128()), None)
             }
         };
         let prepared =
             push::prepare(&self.context, &caller, Push::Source(SourceBatch { id, tables })).await?;
+        if let Some(seat) = seat {
+            seat.wait().await;
+        }
         let summaries = push::commit(&self.context, &caller, prepared).await?;
         for (summary, rows) in summaries.into_iter().zip(sent) {
             self.count(&summary, rows, &mut written);
@@ -205,7 +216,11 @@ impl IngestSession {
         // Only for batches that have a new id in every attempt, and may therefore be split in any way.
         let bulk = matches!(origin, Origin::File { .. }) && self.has_details();
         let redelivery = match delivery {
-            Delivery::Once(_) => Redelivery::SameId,
+            // The cluster version is a part of the batch's description, so all attempts agree on it.
+            Delivery::Once(..) => Redelivery::SameId {
+                bulk: matches!(origin, Origin::Partition { .. })
+                    && self.version.supports(ClusterFeature::ColumnarSources),
+            },
             Delivery::Missing(counter) => {
                 let copies = number_copies(counter, &view.definition.name, origin, &inputs, &batch);
                 Redelivery::Copies { copies, bulk }

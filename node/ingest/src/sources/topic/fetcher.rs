@@ -15,7 +15,7 @@ use covey_state::rows::dead_letter::RawMessage;
 use covey_state::rows::source::{Source, StartPosition};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::checkpoint::{Begin, Checkpoint, Fingerprint, Observed, Obstacle};
 use super::decoding::{self, Prepared, blocking};
@@ -25,7 +25,10 @@ use crate::sources::IngestError;
 use crate::sources::session::IngestSession;
 
 /// The maximum number of messages in a batch.
-const BATCH_MESSAGES_MAX: u64 = 10_000;
+const BATCH_MESSAGES_MAX: usize = 50_000;
+/// A prefetch queue that had this many messages may have been full, so a batch waits this long for its refill.
+const REFILL_MESSAGES_MIN: usize = 256;
+const REFILL_TIMEOUT: Duration = Duration::from_millis(20);
 /// The memory of a message, besides its content and its values.
 const MESSAGE_BYTES: u64 = 192;
 /// The memory of a message and its rows, as a multiple of its size.
@@ -46,6 +49,8 @@ pub(super) struct FetchContext {
     requires_registry: bool,
     /// Whether equal rows are one event. Otherwise their number matters, which only reading all messages gives.
     has_event_key: bool,
+    /// The number of views that each get a copy of a row.
+    views: u64,
     consumer: Arc<dyn Consumer>,
     /// See [`Subscription::capacity`].
     capacity: usize,
@@ -112,6 +117,7 @@ impl FetchContext {
             cluster: session.cluster,
             requires_registry: session.has_details() && source.options.schema_registry.is_none(),
             has_event_key: !session.view.definition.event_key.is_empty(),
+            views: session.members.len().max(1) as u64,
             consumer: Arc::clone(&subscription.consumer),
             capacity: subscription.capacity,
             decoder: decoding::decoder(&session.context, source, &session.view, session.units.clone())?,
@@ -120,26 +126,40 @@ impl FetchContext {
     }
 
     fn row_bytes(&self) -> u64 {
-        MESSAGE_BYTES + VALUE_BYTES * self.decoder.config().selection.types.len() as u64
+        let columns = self.decoder.config().selection.types.len() as u64;
+        (MESSAGE_BYTES + VALUE_BYTES * columns) * self.views
     }
 
     /// Reduces the memory of a batch to what its messages need.
     fn account(&self, messages: &[RawMessage], memory: &mut BatchMemory) -> Result<(), Failure> {
-        let content: u64 = messages.iter().map(|message| message.size() as u64).sum();
-        let count = messages.len() as u64;
-        self.memory
-            .note_prefetched(content + count * QUEUED_MESSAGE_BYTES, self.capacity);
-        memory.resize(CONTENT_COPIES * content + count * self.row_bytes())
+        let queued = content_bytes(messages) + messages.len() as u64 * QUEUED_MESSAGE_BYTES;
+        self.memory.note_prefetched(queued, self.capacity);
+        memory.resize(self.memory_of(messages))
     }
 
-    /// The limits of a batch that ends at `until` or earlier. Half of its memory is for content.
-    fn limit(&self, until: i64) -> BatchLimit {
-        let half = self.memory.batch_bytes() / 2;
+    /// The memory of messages and their rows.
+    fn memory_of(&self, messages: &[RawMessage]) -> u64 {
+        CONTENT_COPIES * content_bytes(messages) + messages.len() as u64 * self.row_bytes()
+    }
+
+    fn batch_bytes(&self) -> u64 {
+        self.memory.partition_batch_bytes(self.capacity)
+    }
+
+    /// The limits of the next messages of a batch that has `taken` already, and ends at `until` or earlier. Half of the remaining memory
+    /// is for content.
+    fn limit(&self, taken: &[RawMessage], until: i64) -> BatchLimit {
+        let half = self.batch_bytes().saturating_sub(self.memory_of(taken)) / 2;
+        let count_max = BATCH_MESSAGES_MAX.saturating_sub(taken.len());
         BatchLimit {
-            messages: (half / self.row_bytes()).clamp(1, BATCH_MESSAGES_MAX) as usize,
+            messages: ((half / self.row_bytes()) as usize).min(count_max).max(1),
             bytes: (half / CONTENT_COPIES) as usize,
             until,
         }
+    }
+
+    fn is_full(&self, taken: &[RawMessage]) -> bool {
+        taken.len() >= BATCH_MESSAGES_MAX || self.memory_of(taken) >= self.batch_bytes() / 8 * 7
     }
 }
 
@@ -256,7 +276,7 @@ impl Fetch {
             if from >= offsets.until {
                 partition.ready().await;
             }
-            let mut memory = shared.memory.reserve_batch().await?;
+            let mut memory = shared.memory.reserve_batch(shared.capacity).await?;
             // Rows that may be counted or stored already are not mixed with new ones.
             let boundaries = [checkpoint.counted, offsets.inherited].into_iter();
             let boundary = boundaries
@@ -267,7 +287,7 @@ impl Fetch {
             let (returned, mut messages) = if is_repeated {
                 self.take_all(partition, offsets.until).await?
             } else {
-                self.take(partition, shared.limit(boundary)).await?
+                self.take_batch(partition, boundary).await?
             };
             partition = returned;
             let mut until = partition.position();
@@ -309,26 +329,60 @@ impl Fetch {
             })));
             stop.map_or(Ok(()), Err)?;
             // Without a backlog, a batch taken ahead would only make the messages after it wait for one more write.
-            if partition.is_at_end() {
+            if !partition.has_more() {
                 let _ = written.await;
             }
         }
         Ok(())
     }
 
-    /// Takes the prefetched messages, outside the async threads.
+    /// Takes the messages before an offset that are waiting, up to a full batch. That can be several times the prefetch queue.
+    async fn take_batch(
+        &self,
+        mut partition: Box<dyn Partition>,
+        until: i64,
+    ) -> Result<(Box<dyn Partition>, Vec<RawMessage>), Stop> {
+        let mut messages = Vec::new();
+        let mut refill_until = Instant::now();
+        loop {
+            let (returned, taken) = self.take(partition, self.shared.limit(&messages, until)).await?;
+            partition = returned;
+            let more = match taken {
+                Ok(more) => more,
+                Err(stop) if messages.is_empty() => return Err(stop),
+                // The partition repeats its error, after these messages are written.
+                Err(_) => break,
+            };
+            let count = more.len();
+            messages.extend(more);
+            if partition.is_at_end() || partition.position() >= until || self.shared.is_full(&messages) {
+                break;
+            }
+            if partition.has_more() || count >= REFILL_MESSAGES_MIN {
+                refill_until = Instant::now() + REFILL_TIMEOUT;
+            } else if count > 0 || Instant::now() >= refill_until {
+                break;
+            }
+            if !partition.has_more() && timeout_at(refill_until, partition.ready()).await.is_err() {
+                break;
+            }
+        }
+        Ok((partition, messages))
+    }
+
+    /// Takes the prefetched messages, outside the async threads. The inner error is that of the partition.
     async fn take(
         &self,
         mut partition: Box<dyn Partition>,
         limit: BatchLimit,
-    ) -> Result<(Box<dyn Partition>, Vec<RawMessage>), Stop> {
+    ) -> Result<(Box<dyn Partition>, Result<Vec<RawMessage>, Stop>), Failure> {
         let taken = blocking(move || {
             let messages = partition.take(limit);
             (partition, messages)
         });
         let (partition, messages) = taken.await?;
-        match messages {
-            Ok(messages) => Ok((partition, messages)),
+        let messages = match messages {
+            Ok(messages) => Ok(messages),
             Err(FetchError::Failed(error)) => Err(error.into()),
             Err(FetchError::OutOfRange) => {
                 let topic = self.shared.consumer.topic();
@@ -337,7 +391,8 @@ impl Fetch {
                 let message = format!("partition {number} of topic `{topic}` does not have offset {offset}");
                 Err(FileReadError::new(message, "the next attempt determines why").into())
             }
-        }
+        };
+        Ok((partition, messages))
     }
 
     /// Waits for all messages before an offset.
@@ -349,9 +404,9 @@ impl Fetch {
         let mut messages = Vec::new();
         while partition.position() < until {
             partition.ready().await;
-            let (returned, more) = self.take(partition, self.shared.limit(until)).await?;
+            let (returned, more) = self.take(partition, self.shared.limit(&[], until)).await?;
             partition = returned;
-            messages.extend(more);
+            messages.extend(more?);
         }
         Ok((partition, messages))
     }
@@ -407,6 +462,10 @@ impl Fetch {
         let is_recreated = matches!(obstacle, Obstacle::Recreated(_));
         Stop { error, is_recreated }
     }
+}
+
+fn content_bytes(messages: &[RawMessage]) -> u64 {
+    messages.iter().map(|message| message.size() as u64).sum()
 }
 
 impl From<FileReadError> for Stop {

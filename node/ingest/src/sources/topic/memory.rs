@@ -29,6 +29,8 @@ const EAGER_SOURCES_MAX: usize = 16;
 const BATCH_BYTES_MAX: u64 = 16 << 20;
 /// The maximum memory of a source's batches, in full batches.
 const BATCHES_MAX: u64 = 8;
+/// The batches of up to this many partitions fit into a source's memory at once, so that they can be merged.
+const MERGED_PARTITIONS_MAX: usize = 8;
 /// How long a batch waits for memory that other requests have.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -59,6 +61,7 @@ pub(super) struct SourceMemory {
     busy_at: Mutex<Option<Instant>>,
     /// Its limit within the memory for batches, in KiB.
     batches: Arc<Semaphore>,
+    batches_bytes: u64,
 }
 
 pub(super) struct BatchMemory {
@@ -91,9 +94,11 @@ impl TopicMemory {
 
 impl SourceMemory {
     pub(super) fn new(node: Arc<TopicMemory>) -> Self {
-        let bytes = (node.budget.caller_limit() / 4).min(BATCHES_MAX * BATCH_BYTES_MAX);
+        // This leaves the memory of a full batch to other sources.
+        let bytes = (node.budget.caller_limit() / 8 * 3).min(BATCHES_MAX * BATCH_BYTES_MAX);
         Self {
             batches: semaphore(bytes),
+            batches_bytes: bytes,
             busy_at: Mutex::default(),
             node,
         }
@@ -141,9 +146,15 @@ impl SourceMemory {
         (self.node.budget.caller_limit() / 8).min(BATCH_BYTES_MAX)
     }
 
-    /// Waits for the memory of a full batch.
-    pub(super) async fn reserve_batch(&self) -> Result<BatchMemory, Failure> {
-        let bytes = self.batch_bytes();
+    /// The memory of a batch from one of so many partitions.
+    pub(super) fn partition_batch_bytes(&self, partitions: usize) -> u64 {
+        let share = self.batches_bytes / partitions.clamp(1, MERGED_PARTITIONS_MAX) as u64;
+        share.min(self.batch_bytes())
+    }
+
+    /// Waits for the memory of a batch from one of so many partitions.
+    pub(super) async fn reserve_batch(&self, partitions: usize) -> Result<BatchMemory, Failure> {
+        let bytes = self.partition_batch_bytes(partitions);
         let acquire = async |semaphore: &Arc<Semaphore>| {
             let permit = Arc::clone(semaphore)
                 .acquire_many_owned((bytes >> 10) as u32)
@@ -244,11 +255,11 @@ mod tests {
     #[tokio::test]
     async fn stalled_source_leaves_memory_for_the_batches_of_others() {
         let (budget, sources) = node(2);
-        let held: Vec<_> = std::iter::from_fn(|| sources[0].reserve_batch().now_or_never()).collect();
-        assert_eq!(held.len(), 2);
+        let held: Vec<_> = std::iter::from_fn(|| sources[0].reserve_batch(4).now_or_never()).collect();
+        assert_eq!(held.len(), 4);
         let mut small = Vec::new();
         for _ in 0..100 {
-            small.push(sources[1].reserve_batch().await.unwrap());
+            small.push(sources[1].reserve_batch(4).await.unwrap());
             small.last_mut().unwrap().resize(1_000).unwrap();
         }
         drop((held, small));

@@ -60,6 +60,8 @@ pub(super) struct Progress {
     pub(super) pending: u64,
     /// The timestamp of the last stored message, if the next ones were already waiting.
     pub(super) behind_since: Option<Timestamp>,
+    /// Whether the writer has had a batch since it started or failed, so that `behind_since` is known.
+    pub(super) has_batch: bool,
 }
 
 #[derive(Clone)]

@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{Checkpoint, Fingerprint};
 use super::decoding::{self, Finished};
 use super::fetcher::{Event, FetchContext, FetchedBatch, Fetcher, Stop};
+use super::rounds::{Rounds, Seat};
 use super::subscription::{Progress, Subscription};
 use crate::sources::root_cause;
 use crate::sources::session::{Delivery, IngestSession, Origin, Written, is_same_batch};
@@ -40,6 +41,7 @@ pub(super) struct Poll<'a> {
     pub(super) subscription: &'a Subscription,
     pub(super) fetching: &'a Arc<FetchContext>,
     pub(super) compared: &'a Mutex<ComparedRows>,
+    pub(super) rounds: Rounds,
     /// Ends the poll after the batches that are being written.
     pub(super) end: CancellationToken,
 }
@@ -67,6 +69,8 @@ pub(super) struct PartitionWriter {
     /// The end offset, or -1 while it is unknown.
     end: Arc<AtomicI64>,
     behind_since: Option<Timestamp>,
+    /// See [`Progress::has_batch`].
+    has_batch: bool,
     fetcher: Option<Fetcher>,
     /// When to start the next fetcher, and the pause after its failure.
     retry: (Instant, u32),
@@ -93,6 +97,7 @@ impl PartitionWriter {
             error: None,
             end: Arc::new(AtomicI64::new(mark.and_then(|mark| mark.end).unwrap_or(-1))),
             behind_since: None,
+            has_batch: false,
             fetcher: None,
             retry: (Instant::now(), 0),
             stored,
@@ -148,6 +153,7 @@ impl PartitionWriter {
                     let source = &poll.session.record.source.name;
                     tracing::warn!(source, partition = self.number, %error, "cannot read the partition; retrying");
                 }
+                self.has_batch = false;
                 self.checkpoint.is_recreated |= is_recreated;
                 self.issue = Some(MarkIssue::Failed(error.to_string()));
                 self.error = Some(error);
@@ -155,6 +161,7 @@ impl PartitionWriter {
                 (self.fetcher, self.retry) = (None, (Instant::now() + pause, self.retry.1 + 1));
             }
             Event::Absent => {
+                self.has_batch = true;
                 self.issue = None;
                 self.error = None;
                 self.fetcher = None;
@@ -172,6 +179,7 @@ impl PartitionWriter {
         let mut first = 0;
         let mut length = messages.len();
         while first < messages.len() {
+            let seat = session.merges_partitions().then(|| poll.rounds.join());
             let end = messages.len().min(first + length);
             let draft = match draft.take() {
                 Some(draft) => draft,
@@ -192,9 +200,9 @@ impl PartitionWriter {
                 Err(Oversized { messages }) => length = messages,
                 Ok(finished) => {
                     let until = messages.get(end).map_or(fetched.until, |next| next.offset);
-                    self.write_batch(poll, &messages[first..end], until, finished)
+                    self.write_batch(poll, &messages[first..end], until, finished, seat)
                         .await?;
-                    let has_more = fetched.has_more || end < messages.len();
+                    let has_more = fetched.has_more || until < self.end.load(Ordering::Relaxed);
                     self.behind_since = if has_more { messages[end - 1].at } else { None };
                     self.advance(poll, until);
                     first = end;
@@ -202,7 +210,11 @@ impl PartitionWriter {
                 }
             }
         }
+        if messages.is_empty() && !fetched.has_more {
+            self.behind_since = None;
+        }
         self.advance(poll, fetched.until);
+        self.has_batch = true;
         drop((fetched.memory, fetched.in_progress));
         Ok(())
     }
@@ -214,6 +226,7 @@ impl PartitionWriter {
         messages: &[RawMessage],
         until: i64,
         finished: Finished<'_>,
+        seat: Option<Seat<'_>>,
     ) -> Result<(), Failure> {
         let session = poll.session;
         let last = messages.last().expect("a batch has messages");
@@ -258,8 +271,9 @@ impl PartitionWriter {
             messages,
         };
         let written = if is_same && !self.checkpoint.is_comparing(session.cluster) {
-            self.write_once(poll, origin, batch, is_repeated).await?
+            self.write_once(poll, origin, batch, is_repeated, seat).await?
         } else {
+            drop(seat);
             write_missing(poll, origin, batch).await?
         };
         let rejected: BTreeSet<u64> = written.rejected.iter().map(|location| location.row).collect();
@@ -297,11 +311,13 @@ impl PartitionWriter {
         origin: Origin<'_>,
         batch: Batch,
         is_repeated: bool,
+        seat: Option<Seat<'_>>,
     ) -> Result<Written, Failure> {
         let producer = poll.session.producer(&self.checkpoint.unit(self.number));
         let id = PushId::Producer(producer, self.checkpoint.offsets.next.unsigned_abs() + 1);
         let spare = is_repeated.then(|| batch.clone());
-        match (poll.session.write(origin, batch, Delivery::Once(id)).await, spare) {
+        let written = poll.session.write(origin, batch, Delivery::Once(id, seat)).await;
+        match (written, spare) {
             // A group retains its response for only a day.
             (Err(failure), Some(batch))
                 if matches!(root_cause(&failure), Failure::Rejected(Rejection::TooOld(_))) =>
@@ -353,6 +369,7 @@ impl PartitionWriter {
             next,
             pending: unread.max(u64::from(self.behind_since.is_some())),
             behind_since: self.behind_since,
+            has_batch: self.has_batch,
         };
         let mut status = poll.subscription.status();
         status.partitions.insert(self.number, progress);
@@ -362,6 +379,11 @@ impl PartitionWriter {
             .values()
             .filter_map(|progress| progress.behind_since)
             .min();
+        if status.partitions.values().all(|progress| progress.has_batch) {
+            poll.session.confirm_lag();
+        } else {
+            poll.session.doubt_lag();
+        }
         poll.session.set_lag(pending, LagUnit::Messages, oldest);
     }
 }

@@ -160,8 +160,10 @@ impl<'a> Candidates<'a> {
             effort: 0,
             freshness: &query.consistency,
         };
-        let found = nearest::search(context, caller, search).await?;
-        crate::request::staleness::check(context, &query.deployment, &found.read_point)?;
+        let mut found = nearest::search(context, caller, search).await?;
+        let views = || vec![source.view.as_str()];
+        crate::request::staleness::check(context, caller, &query.deployment, views, &mut found.read_point)
+            .await?;
         features.add_read_point(found.read_point);
         if found.neighbours.len() == count {
             self.open.push(source);

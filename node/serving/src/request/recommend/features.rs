@@ -102,8 +102,12 @@ impl Features {
             request.query.as_of.clone(),
             request.query.consistency.clone(),
         );
-        let found = online::read_planned(request.context, request.caller, Arc::clone(plan), read).await?;
-        crate::request::staleness::check(request.context, &request.query.deployment, &found.read_point)?;
+        let context = request.context;
+        let caller = request.caller;
+        let mut found = online::read_planned(context, caller, Arc::clone(plan), read).await?;
+        let views = || covey_features::completeness::views_of(plan);
+        let entry = &request.query.deployment;
+        crate::request::staleness::check(context, caller, entry, views, &mut found.read_point).await?;
         self.add_read_point(found.read_point);
         Ok(found.features)
     }

@@ -127,7 +127,7 @@ fn spread(draft: &mut Draft<'_>, deployment: &str) -> PlanResult {
 }
 
 /// Stores the tables whose records do not exist yet, so that a repeated flush never replaces a record.
-fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
+pub(crate) fn append(draft: &mut Draft<'_>, batch: &LogBatch) -> PlanResult {
     let deployment = batch.deployment.as_str();
     check_object_name(draft.version, "deployment", deployment)?;
     let mut tables = Vec::new();

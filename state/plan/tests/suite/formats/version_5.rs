@@ -12,6 +12,7 @@ use covey_state::rows::derivation::OutboxEntry;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::rows::event_rules::Writer;
 use covey_state::rows::last_copies::Content;
+use covey_state::serving::deployment::Deployment;
 use covey_state::topology::recovery::RecoveryCommand;
 use covey_state::topology::skip::{SkipCommand, SkippedEntry};
 use covey_state::{ClusterVersion, Command, Key, Request};
@@ -22,7 +23,7 @@ use crate::suite::outbox::claim;
 use crate::suite::retraining::{RETEST, drift, first_run, start};
 use crate::suite::sequence_claims;
 use crate::suite::world::{START, TestGroup};
-use crate::suite::{event_rules, last_copies, samples};
+use crate::suite::{combined, event_rules, last_copies, samples};
 
 fn alert(run: Result<u64, String>) -> Command {
     Command::ReportDrift {
@@ -217,6 +218,33 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+/// The commands of sources and prediction logs, and a deployment that limits its input lag.
+fn ingestion_commands() -> [(&'static str, Command); 4] {
+    let rows = [samples::payment("c1", 0, 2.5)];
+    let batches = [0, 1].map(|partition| combined::batch(partition, &rows));
+    let flushes = [combined::flush("fraud", 1), combined::flush("churn", 2)];
+    let limited = Deployment {
+        max_input_lag_micros: Some(30_000_000),
+        ..samples::deployment(1)
+    };
+    [
+        ("PushColumns.provenance", batches[0].1.clone()),
+        ("Combine.Pushes", combined::combine(&batches)),
+        ("Combine.Appends", combined::combine(&flushes)),
+        (
+            "PutDeployment.max_input_lag",
+            Command::PutDeployment(limited.into()),
+        ),
+    ]
+}
+
+fn all_commands() -> impl Iterator<Item = (&'static str, Command)> {
+    commands()
+        .into_iter()
+        .chain(skip_commands())
+        .chain(ingestion_commands())
+}
+
 fn skip_commands() -> [(&'static str, Command); 2] {
     let group = covey_state::GroupId::new(3);
     let index = 17;
@@ -263,7 +291,7 @@ pub(super) fn encodings() -> Lines {
         skipped_entry(),
     );
     let mut group = TestGroup::at_version(ClusterVersion::V5, first_run(drift(0)));
-    for (name, command) in commands().into_iter().chain(skip_commands()) {
+    for (name, command) in all_commands() {
         let bytes = group.request(command).encode();
         lines.insert(["entry", name, "5"].map(str::to_owned), hex::encode(bytes));
     }
@@ -311,7 +339,7 @@ pub(super) fn encodings() -> Lines {
 
 #[test]
 fn commands_are_rejected_at_version_4_and_survive_the_log_at_version_5() {
-    for (name, command) in commands().into_iter().chain(skip_commands()) {
+    for (name, command) in all_commands() {
         let request = |version| TestGroup::at_version(version, []).request(command.clone());
         let rejection = request(ClusterVersion::V4).check_version().expect_err(name);
         assert!(rejection.to_string().contains("came with version 5"), "{name}");

@@ -199,6 +199,7 @@ fn push_command(push: &Push) -> Command {
                 omitted,
                 partial,
                 marks,
+                provenance: None,
             };
             return Command::PushColumns(push.into());
         }

@@ -313,7 +313,7 @@ impl Writer<'_> {
     /// Writes a batch.
     async fn send(&self, origin: Origin<'_>, batch: Batch) -> Result<Written, Failure> {
         self.cursor.check_unchanged(self.session).await?;
-        let delivery = Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()));
+        let delivery = Delivery::Once(PushId::Unique(Uuid::new_v4().as_u128()), None);
         self.session.write(origin, batch, delivery).await
     }
 }
