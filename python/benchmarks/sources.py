@@ -32,6 +32,7 @@ from support import launcher
 
 CARDS, MEMORY_MIB, TIMEOUT_SECONDS = 10_000, 1_024, 600
 LATENCY_SECONDS, TICK_SECONDS, READ_SECONDS = 10, 0.01, 0.005
+FIXED_ROWS_PER_SECOND = 10_000
 COMMITS, POLL_SECONDS = (100, 10_000), 6
 # Enough sources to exceed the idle node's noise. A directory listing needs only one.
 POLLERS = {"delta": 20, "iceberg_hint": 20, "iceberg_listing": 1}
@@ -159,16 +160,16 @@ def produce_on_schedule(brokers: str, topic: str, messages: list[bytes], per_tic
     producer.flush()
 
 
-def latency(node: Node, brokers: str, messages: list[bytes], rate: float) -> Results:
+def latency(node: Node, brokers: str, messages: list[bytes], rate: float, view: str) -> Results:
     """The time from when a probe is due until an online read returns it, so a late producer counts too."""
     topic = f"covey-bench-{uuid.uuid4()}"
     _, partitions = connect(brokers, topic)
     ticks, per_tick = round(LATENCY_SECONDS / TICK_SECONDS), round(rate * TICK_SECONDS)
     cards = [CARDS + partition for partition in range(partitions)]
-    request = json.dumps({"features": ["live:amount"], "entities": {"card_id": cards}})
-    add_view(node, "live")
+    request = json.dumps({"features": [f"{view}:amount"], "entities": {"card_id": cards}})
+    add_view(node, view)
     with (
-        sources(node, "live", f"kafka://{brokers}/{topic}"),
+        sources(node, view, f"kafka://{brokers}/{topic}"),
         closing(http.client.HTTPConnection(node.endpoint)) as api,
     ):
         # Time for the source and the producer to connect.
@@ -295,7 +296,9 @@ def main() -> None:
         rows = payments(arguments.rows)
         messages = [encode(row) for row in rows]
         results |= throughput(node, brokers, rows, messages)
-        results |= latency(node, brokers, messages, results["kafka_rows_per_s"] / 2)
+        results |= latency(node, brokers, messages, results["kafka_rows_per_s"] / 2, "live")
+        fixed = latency(node, brokers, messages, min(FIXED_ROWS_PER_SECOND, len(rows)), "steady")
+        results |= {f"fixed_{name}": value for name, value in fixed.items()}
         results |= {"peak_mib": node.peak_mib(), "memory_mib": MEMORY_MIB}
     if arguments.sql_rows != 0:
         results |= sql_source.measure(arguments.covey, arguments.sql_rows or 5 * arguments.rows)

@@ -43,6 +43,10 @@ BENCHMARKS = {
     "flights": Benchmark(2, f"{MODULE} flights {{binary}}", "--rows 40000"),
     "streams-readme": Benchmark(5, f"{MODULE} streams {{binary}} readme", "--events 10000"),
     "streams-live": Benchmark(4, f"{MODULE} streams {{binary}} live", "--events 3000"),
+    "streams-reads": Benchmark(
+        4, f"{MODULE} streams {{binary}} reads --baseline {{baseline}}", "--events 3000"
+    ),
+    "streams-scale": Benchmark(12, f"{MODULE} streams {{binary}} scale", "--events 2000"),
     "single-read": Benchmark(0.7, f"{BENCH} history --phase single-read", ""),
     "recommend": Benchmark(1.5, f"{BENCH} use-cases --phase recommend", SMALL),
     "catalog": Benchmark(3, f"{MODULE} catalog {{binary}}", "--sizes 2 4"),
