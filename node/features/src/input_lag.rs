@@ -21,7 +21,7 @@ impl std::fmt::Display for TooFarBehind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.found.lag {
             Duration::MAX => f.write_str("the input lag of its features is unknown")?,
-            lag => write!(f, "the input lag of its features is {} s", lag.as_secs())?,
+            lag => write!(f, "the input lag of its features is {:.1} s", lag.as_secs_f64())?,
         }
         let limit = self.limit.as_secs_f64();
         write!(f, ", and `max_input_lag` is {limit} s: {}", self.found.cause)

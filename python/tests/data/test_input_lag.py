@@ -2,6 +2,7 @@
 
 import math
 from dataclasses import replace
+from datetime import datetime, timezone
 
 import lightgbm
 import numpy as np
@@ -64,3 +65,15 @@ def test_a_failed_source_makes_the_lag_unknown_until_it_is_fixed(tmp_path):
             client.features("paid", ROW, max_input_lag="1s")
         with pytest.raises(covey.InvalidError, match="1000 ms is less than 5s"):
             client.apply(replace(strict, max_input_lag="1s"))
+
+
+def test_a_view_that_was_just_filled_from_its_stream_has_no_lag(client):
+    events = {
+        "id": [1, 2, 3],
+        "shop": [5, 5, 6],
+        "cents": [1.0, 2.0, 3.0],
+        "at": [datetime(2026, 1, 1, tzinfo=timezone.utc)] * 3,
+    }
+    stream = client.events("sales", events, id="id", time="at")
+    data = stream.training_set([stream.by("shop").count("1d")], label="cents")
+    assert client.features(data.spec.service, {"shop": [5]}, max_input_lag="any").input_lag == 0

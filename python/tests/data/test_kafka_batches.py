@@ -18,7 +18,7 @@ CARD = covey.Entity(name="card", join_keys={"card": "int64"})
 
 def payments(count):
     """Few distinct amounts and times, so that many messages are equal."""
-    draw = random.Random(count).randrange
+    draw = random.Random(count).randrange  # noqa: S311 (test data)
     times = [(START + timedelta(hours=it)).isoformat() for it in range(20)]
     return [{"card": draw(len(CARDS)), "cents": draw(5), "event_time": times[draw(20)]} for _ in range(count)]
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use covey_files::format_timestamp;
 use covey_proto::v1::SourceState;
 use covey_state::Timestamp;
-use covey_state::rows::source::{Lag, SourceRecord};
+use covey_state::rows::source::{Lag, LaneStatus, Source, SourceRecord};
 use covey_state::time_span::MINUTE;
 
 use super::session::HEARTBEAT_INTERVAL;
@@ -14,6 +14,8 @@ use super::session::HEARTBEAT_INTERVAL;
 const LAG_MAX_DEFAULT_MICROS: i64 = 5 * MINUTE;
 /// A reader that misses this many reports counts as stopped.
 const MISSED_REPORTS_MAX: i64 = 3;
+/// How late a healthy reader's report can be.
+const REPORT_DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The condition of a source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -75,7 +77,7 @@ impl Health {
             if report.lag.is_lower_bound {
                 return None;
             }
-            if report.lag.micros > 0 {
+            if report.lag.micros > 0 || is_overdue(&record.source, report, now) {
                 oldest = oldest.min(report.reported_at.plus_micros(-report.lag.micros));
             }
         }
@@ -123,6 +125,13 @@ impl Health {
     }
 }
 
+/// Whether a reader has missed a report, so that input may have arrived unseen. Only a topic is read between its polls.
+pub(super) fn is_overdue(source: &Source, last: &LaneStatus, now: Timestamp) -> bool {
+    let pause_micros = if source.is_topic() { 0 } else { source.every_micros };
+    let pause = Duration::from_micros(pause_micros.unsigned_abs());
+    Health::age(last.reported_at, now) > HEARTBEAT_INTERVAL + pause + REPORT_DELAY_MAX
+}
+
 /// Describes a reader that has stopped reporting.
 pub(super) fn silence(since: Timestamp) -> String {
     format!(
@@ -139,7 +148,7 @@ pub(super) fn parts(record: &SourceRecord, count: u64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use covey_state::rows::source::{LagUnit, LaneStatus, Source, SourceOptions, SourceStatus};
+    use covey_state::rows::source::{LagUnit, SourceOptions, SourceStatus};
 
     use super::*;
 
@@ -210,7 +219,8 @@ mod tests {
     fn unread_input_ages_after_its_report_and_is_unknown_without_one() {
         let age =
             |record: &SourceRecord| after(2, record).unread_age(record, 2, START.plus_micros(2 * MINUTE));
-        assert_eq!(age(&record(&[(1, 0), (1, 0)])), Some(Duration::ZERO));
+        assert_eq!(age(&record(&[(2, 0), (2, 0)])), Some(Duration::ZERO));
+        assert_eq!(age(&record(&[(2, 0), (1, 0)])), Some(Duration::from_secs(60)));
         assert_eq!(age(&record(&[(1, 6), (2, 3)])), Some(Duration::from_secs(420)));
         assert_eq!(age(&record(&[(1, 0)])), None);
     }

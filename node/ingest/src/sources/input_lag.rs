@@ -10,7 +10,7 @@ use covey_runtime::context::{Context, InputLag, MEASURE_INTERVAL};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_kind;
 use covey_state::access::project::local_name;
-use covey_state::catalog::InstalledView;
+use covey_state::catalog::{InstalledView, Phase};
 use covey_state::rows::source::SourceRecord;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 use futures::future::{BoxFuture, try_join_all};
@@ -24,6 +24,8 @@ use super::{READER, status};
 const CONSISTENCY: Consistency = Consistency::Bounded(Duration::from_secs(2));
 /// How long one measurement may take.
 const TIMEOUT: Duration = Duration::from_secs(5);
+/// The most outbox entries from before a view's fill that are skipped in each group.
+const SKIPPED_ENTRIES_MAX: usize = 64;
 
 /// Measures the wanted views for as long as the node runs.
 pub fn measure_input_lags(context: Context) -> BoxFuture<'static, ()> {
@@ -42,7 +44,7 @@ async fn measure(context: &Context) -> Result<(), Failure> {
     let caller = Caller::internal(READER).with_deadline(began + TIMEOUT);
     let sources = status::records(context, &caller, CONSISTENCY).await?;
     let catalog = context.control.current();
-    let mut outboxes: BTreeMap<ViewId, InputLag> = BTreeMap::new();
+    let mut outboxes: BTreeMap<ViewId, Option<Timestamp>> = BTreeMap::new();
     for name in wanted {
         let Some(view) = catalog.views.get(&name) else {
             continue;
@@ -52,12 +54,16 @@ async fn measure(context: &Context) -> Result<(), Failure> {
             .filter(|it| view.definition.is_fed_by(&it.source.view));
         let mut lag = feeding.map(|it| of_source(context, it)).max().unwrap_or_default();
         if let Some(stream) = source_of(&*catalog, view) {
-            let outbox = match outboxes.get(&stream.id) {
-                Some(known) => known.clone(),
-                None => of_stream(context, &caller, stream).await?,
+            let mut oldest = match outboxes.get(&stream.id) {
+                Some(known) => *known,
+                None => oldest_write(context, &caller, stream, Timestamp::MIN).await?,
             };
-            outboxes.insert(stream.id, outbox.clone());
-            lag = lag.max(outbox);
+            outboxes.insert(stream.id, oldest);
+            // The view's fill has covered the earlier writes, although their entries wait for a drain.
+            if view.phase == Phase::Active && oldest.is_some_and(|at| at < view.changed_at) {
+                oldest = oldest_write(context, &caller, stream, view.changed_at).await?;
+            }
+            lag = lag.max(of_stream(context, stream, oldest));
         }
         context.input_lags.record(&name, began, lag);
     }
@@ -75,39 +81,55 @@ fn of_source(context: &Context, record: &SourceRecord) -> InputLag {
             lag,
             cause: format!("{subject} is behind"),
         },
-        None => InputLag::unknown(format!("{subject} has failed, or has not been read yet")),
+        None => InputLag::unknown(format!(
+            "{subject} has just begun reading, or has failed (see `covey doctor`)"
+        )),
     }
 }
 
-/// The age of the oldest write that the stream's views may lack.
-async fn of_stream(context: &Context, caller: &Caller, stream: &InstalledView) -> Result<InputLag, Failure> {
+fn of_stream(context: &Context, stream: &InstalledView, oldest: Option<Timestamp>) -> InputLag {
+    let name = local_name(&stream.definition.name);
+    InputLag {
+        lag: oldest.map_or(Duration::ZERO, |at| Health::age(at, context.clock.now())),
+        cause: format!("the views of stream `{name}` are behind"),
+    }
+}
+
+/// The time of the oldest write from `since` on that the stream's views have not acknowledged.
+async fn oldest_write(
+    context: &Context,
+    caller: &Caller,
+    stream: &InstalledView,
+    since: Timestamp,
+) -> Result<Option<Timestamp>, Failure> {
     let groups = context.control.current().slots.groups(stream.span);
     let reads = groups
         .into_iter()
-        .map(|group| oldest_entry(context, caller, stream.id, group));
-    let oldest = try_join_all(reads).await?.into_iter().flatten().min();
-    let now = context.clock.now();
-    Ok(InputLag {
-        lag: oldest.map_or(Duration::ZERO, |at| Health::age(at, now)),
-        cause: format!(
-            "the views of stream `{}` are behind",
-            local_name(&stream.definition.name)
-        ),
-    })
+        .map(|group| oldest_in_group(context, caller, stream.id, group, since));
+    Ok(try_join_all(reads).await?.into_iter().flatten().min())
 }
 
-async fn oldest_entry(
+/// If more entries precede `since` than one scan reads, the result is earlier than that.
+async fn oldest_in_group(
     context: &Context,
     caller: &Caller,
     stream: ViewId,
     group: GroupId,
+    since: Timestamp,
 ) -> Result<Option<Timestamp>, Failure> {
+    let limit = if since == Timestamp::MIN { 1 } else { SKIPPED_ENTRIES_MAX };
     let from = Key::Outbox(stream, 0);
-    let first = context
+    let scan = context
         .groups
-        .scan(caller, group, from, same_kind, 1, CONSISTENCY);
-    Ok(match first.await?.pop() {
-        Some((Key::Outbox(id, _), Record::Outbox(entry))) if id == stream => Some(entry.at),
-        _ => None,
-    })
+        .scan(caller, group, from, same_kind, limit, CONSISTENCY);
+    let mut times = Vec::new();
+    for found in scan.await? {
+        if let (Key::Outbox(id, _), Record::Outbox(entry)) = found
+            && id == stream
+        {
+            times.push(entry.at);
+        }
+    }
+    let last = if times.len() == limit { times.last().copied() } else { None };
+    Ok(times.into_iter().find(|at| *at >= since).or(last))
 }

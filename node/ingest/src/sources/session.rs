@@ -33,6 +33,7 @@ pub(super) use self::rows::{Delivery, Origin, Written};
 pub(super) use self::stream::{is_same_batch, project};
 use self::warnings::Warnings;
 use super::READER;
+use super::health::is_overdue;
 use super::share::Share;
 
 /// How often a reader that has nothing else to report shows that it is alive.
@@ -92,7 +93,9 @@ impl IngestSession {
         let mut lag = lane.map(|lane| lane.lag).unwrap_or_default();
         if catalog.version().supports(ClusterFeature::InputLag) {
             let state = super::status::health(context, &record).state();
-            lag.is_lower_bound |= !is_known || matches!(state, SourceState::Stopped | SourceState::Degraded);
+            let is_overdue = lane.is_some_and(|it| is_overdue(&record.source, it, context.clock.now()));
+            lag.is_lower_bound |=
+                !is_known || is_overdue || matches!(state, SourceState::Stopped | SourceState::Degraded);
         }
         let health = ReportState {
             error: lane.map_or(&record.trouble, |lane| &lane.error).clone(),
