@@ -40,7 +40,6 @@ use self::decoding::Prepared;
 use self::fetcher::FetchContext;
 use self::memory::SourceMemory;
 pub(super) use self::memory::TopicMemory;
-use self::rounds::Rounds;
 pub(super) use self::rounds::Seat;
 use self::subscription::Subscription;
 use self::writer::{ComparedRows, PartitionWriter, Poll, is_own};
@@ -198,7 +197,6 @@ impl ReaderState {
             subscription,
             fetching: &fetching,
             compared: &self.compared,
-            rounds: Rounds::default(),
             end: CancellationToken::new(),
         };
         let mut writers = Vec::with_capacity(self.writers.len());

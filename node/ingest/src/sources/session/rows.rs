@@ -37,7 +37,7 @@ pub(in crate::sources) enum Origin<'a> {
 /// How a batch that is written again is recognized.
 pub(in crate::sources) enum Delivery<'a> {
     /// By its id. Every attempt must have the same rows. With a seat, the batch is proposed together with those of its round.
-    Once(PushId, Option<Seat<'a>>),
+    Once(PushId, Option<Seat>),
     /// By comparing its rows with the stored ones. The counter numbers equal rows across batches.
     Missing(&'a mut DuplicateCounter),
     /// By comparing the rows of the whole upload with the stored versions of their events.

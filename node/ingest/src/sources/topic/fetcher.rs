@@ -20,6 +20,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use super::checkpoint::{Begin, Checkpoint, Fingerprint, Observed, Obstacle};
 use super::decoding::{self, Prepared, blocking};
 use super::memory::{BatchMemory, SourceMemory};
+use super::rounds::{Rounds, Seat};
 use super::subscription::Subscription;
 use crate::sources::IngestError;
 use crate::sources::session::IngestSession;
@@ -29,6 +30,8 @@ const BATCH_MESSAGES_MAX: usize = 50_000;
 /// A prefetch queue that had this many messages may have been full, so a batch waits this long for its refill.
 const REFILL_MESSAGES_MIN: usize = 256;
 const REFILL_TIMEOUT: Duration = Duration::from_millis(20);
+/// How long it waits for messages that the broker is known to have.
+const BACKLOG_TIMEOUT: Duration = Duration::from_millis(150);
 /// The memory of a message, besides its content and its values.
 const MESSAGE_BYTES: u64 = 192;
 /// The memory of a message and its rows, as a multiple of its size.
@@ -55,6 +58,8 @@ pub(super) struct FetchContext {
     /// See [`Subscription::capacity`].
     capacity: usize,
     decoder: Box<dyn Decoder>,
+    /// `None` if the groups cannot merge batches.
+    rounds: Option<Rounds>,
     pub(super) memory: Arc<SourceMemory>,
 }
 
@@ -84,6 +89,8 @@ pub(super) struct FetchedBatch {
     /// Whether more messages were waiting.
     pub(super) has_more: bool,
     pub(super) memory: BatchMemory,
+    /// Its seat, unless it was prepared while the previous batch was written.
+    pub(super) seat: Option<Seat>,
     /// Dropped once the batch is written.
     pub(super) in_progress: oneshot::Sender<()>,
 }
@@ -121,8 +128,19 @@ impl FetchContext {
             consumer: Arc::clone(&subscription.consumer),
             capacity: subscription.capacity,
             decoder: decoding::decoder(&session.context, source, &session.view, session.units.clone())?,
+            rounds: session.merges_partitions().then(Rounds::default),
             memory,
         })
+    }
+
+    /// A seat for a batch in the current round.
+    pub(super) fn take_seat(&self) -> Option<Seat> {
+        self.rounds.as_ref().map(Rounds::join)
+    }
+
+    /// Whether a partition may prepare a batch while its last one is written. Merging saves more, so it has the first claim on the memory.
+    fn reads_ahead(&self) -> bool {
+        self.rounds.is_none() || self.memory.fits_two_rounds(self.capacity)
     }
 
     fn row_bytes(&self) -> u64 {
@@ -271,12 +289,14 @@ impl Fetch {
         let offsets = checkpoint.offsets;
         let mut partition = shared.consumer.assign(self.number, offsets.next).await?;
         let mut has_sent = false;
+        let mut is_ahead = false;
         while let Ok(slot) = self.events.reserve().await {
             let from = partition.position();
             if from >= offsets.until {
                 partition.ready().await;
             }
             let mut memory = shared.memory.reserve_batch(shared.capacity).await?;
+            let seat = if is_ahead { None } else { shared.take_seat() };
             // Rows that may be counted or stored already are not mixed with new ones.
             let boundaries = [checkpoint.counted, offsets.inherited].into_iter();
             let boundary = boundaries
@@ -325,11 +345,13 @@ impl Fetch {
                 until,
                 has_more: partition.has_more(),
                 memory,
+                seat,
                 in_progress,
             })));
             stop.map_or(Ok(()), Err)?;
             // Without a backlog, a batch taken ahead would only make the messages after it wait for one more write.
-            if !partition.has_more() {
+            is_ahead = partition.has_more() && shared.reads_ahead();
+            if !is_ahead {
                 let _ = written.await;
             }
         }
@@ -358,7 +380,9 @@ impl Fetch {
             if partition.is_at_end() || partition.position() >= until || self.shared.is_full(&messages) {
                 break;
             }
-            if partition.has_more() || count >= REFILL_MESSAGES_MIN {
+            if count > 0 && partition.position() < self.end.load(Ordering::Relaxed) {
+                refill_until = Instant::now() + BACKLOG_TIMEOUT;
+            } else if partition.has_more() || count >= REFILL_MESSAGES_MIN {
                 refill_until = Instant::now() + REFILL_TIMEOUT;
             } else if count > 0 || Instant::now() >= refill_until {
                 break;

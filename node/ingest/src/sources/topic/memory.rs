@@ -152,6 +152,11 @@ impl SourceMemory {
         share.min(self.batch_bytes())
     }
 
+    /// Whether two batches of each of so many partitions fit at once.
+    pub(super) fn fits_two_rounds(&self, partitions: usize) -> bool {
+        2 * partitions as u64 * self.partition_batch_bytes(partitions) <= self.batches_bytes
+    }
+
     /// Waits for the memory of a batch from one of so many partitions.
     pub(super) async fn reserve_batch(&self, partitions: usize) -> Result<BatchMemory, Failure> {
         let bytes = self.partition_batch_bytes(partitions);

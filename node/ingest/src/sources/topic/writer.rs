@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use super::checkpoint::{Checkpoint, Fingerprint};
 use super::decoding::{self, Finished};
 use super::fetcher::{Event, FetchContext, FetchedBatch, Fetcher, Stop};
-use super::rounds::{Rounds, Seat};
+use super::rounds::Seat;
 use super::subscription::{Progress, Subscription};
 use crate::sources::root_cause;
 use crate::sources::session::{Delivery, IngestSession, Origin, Written, is_same_batch};
@@ -41,7 +41,6 @@ pub(super) struct Poll<'a> {
     pub(super) subscription: &'a Subscription,
     pub(super) fetching: &'a Arc<FetchContext>,
     pub(super) compared: &'a Mutex<ComparedRows>,
-    pub(super) rounds: Rounds,
     /// Ends the poll after the batches that are being written.
     pub(super) end: CancellationToken,
 }
@@ -176,10 +175,12 @@ impl PartitionWriter {
         let session = poll.session;
         let messages = &fetched.prepared.messages;
         let mut draft = Some(fetched.draft);
+        let mut early_seat = fetched.seat;
         let mut first = 0;
         let mut length = messages.len();
         while first < messages.len() {
-            let seat = session.merges_partitions().then(|| poll.rounds.join());
+            let seat = early_seat.take().or_else(|| poll.fetching.take_seat());
+            let seat = seat.map(|seat| seat.until(&poll.end));
             let end = messages.len().min(first + length);
             let draft = match draft.take() {
                 Some(draft) => draft,
@@ -226,7 +227,7 @@ impl PartitionWriter {
         messages: &[RawMessage],
         until: i64,
         finished: Finished<'_>,
-        seat: Option<Seat<'_>>,
+        seat: Option<Seat>,
     ) -> Result<(), Failure> {
         let session = poll.session;
         let last = messages.last().expect("a batch has messages");
@@ -311,7 +312,7 @@ impl PartitionWriter {
         origin: Origin<'_>,
         batch: Batch,
         is_repeated: bool,
-        seat: Option<Seat<'_>>,
+        seat: Option<Seat>,
     ) -> Result<Written, Failure> {
         let producer = poll.session.producer(&self.checkpoint.unit(self.number));
         let id = PushId::Producer(producer, self.checkpoint.offsets.next.unsigned_abs() + 1);
