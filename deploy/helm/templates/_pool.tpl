@@ -108,6 +108,10 @@ spec:
             httpGet: {path: /v2/health/ready, port: api, scheme: {{ $scheme }}}
             periodSeconds: 5
             timeoutSeconds: 5
+            {{- if semverCompare "<1.34.0-0" .Capabilities.KubeVersion.Version }}
+            # These versions ignore minReadySeconds in a Parallel rollout, so readiness itself takes those 30 seconds.
+            successThreshold: 7
+            {{- end }}
           {{- include "covey.container" . | nindent 10 }}
       volumes:
         - {name: tmp, emptyDir: {}}

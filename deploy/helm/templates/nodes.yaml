@@ -16,8 +16,8 @@
 {{- end }}
 {{- end }}
 {{- end }}
-{{ include "covey.pool" (dict "Release" .Release "Chart" .Chart "Values" .Values "suffix" "" "pool" .Values) }}
+{{ include "covey.pool" (dict "Release" .Release "Chart" .Chart "Capabilities" .Capabilities "Values" .Values "suffix" "" "pool" .Values) }}
 {{- if .Values.serving.nodes }}
 ---
-{{ include "covey.pool" (dict "Release" .Release "Chart" .Chart "Values" .Values "suffix" "-serving" "pool" .Values.serving) }}
+{{ include "covey.pool" (dict "Release" .Release "Chart" .Chart "Capabilities" .Capabilities "Values" .Values "suffix" "-serving" "pool" .Values.serving) }}
 {{- end }}

@@ -159,6 +159,23 @@ def test_optional_values_reach_both_pools(shell: Shell) -> None:
         assert (budgeted.items() <= labels) == (name == "covey")
 
 
+@needs_helm
+@pytest.mark.parametrize("version", ["1.28.0", "1.33.5-eks-113cf36", "1.34.0-gke.100", "1.35.1"])
+def test_a_rollout_waits_30_seconds_after_each_node_on_every_kubernetes_version(
+    shell: Shell, version: str
+) -> None:
+    options = f"--kube-version {version} --set image.repository=covey,insecure=true,serving.nodes=1"
+    rendered = filter(None, yaml.safe_load_all(shell.run(f"{CHART} {options}")))
+    waits = []
+    for pool in (each["spec"] for each in rendered if each["kind"] == "StatefulSet"):
+        probe = pool["template"]["spec"]["containers"][0]["readinessProbe"]
+        until_ready = (probe.get("successThreshold", 1) - 1) * probe["periodSeconds"]
+        # Earlier controllers ignore minReadySeconds with the Parallel policy.
+        after_ready = pool["minReadySeconds"] if int(version.split(".")[1]) >= 34 else 0
+        waits.append(until_ready + after_ready)
+    assert waits == [30, 30]
+
+
 def test_the_unit_allows_the_system_calls_that_limit_a_job() -> None:
     filters = re.findall(r"^SystemCallFilter=(.*)", (ROOT / "deploy/covey.service").read_text(), re.M)
     assert {"setpriority", "sched_setaffinity", "setrlimit"} <= set(filters[-1].split())

@@ -34,7 +34,7 @@ class Pod:
         self._start_at = self._probe_at = 0.0
         self._kill_at: float | None = None
         self._started = self._ready = False
-        self._probe_failures = 0
+        self._probe_failures = self._probe_successes = 0
         self._ready_changed = _now()
         self._reported: Object = {}
         script = f"""
@@ -119,6 +119,7 @@ class Pod:
             self._process.kill()
             self._process.wait()
         self._process, self._started = None, False
+        self._probe_successes = 0
         self._set_ready(ready=False)
 
     def _probe(self) -> None:
@@ -130,9 +131,11 @@ class Pod:
             return
         probe = main["readinessProbe"]
         self._probe_failures = 0 if self._passes(probe) else self._probe_failures + 1
+        self._probe_successes = 0 if self._probe_failures else self._probe_successes + 1
         if not self._probe_failures:
             self._probe_at = time.monotonic() + probe["periodSeconds"]
-            self._set_ready(ready=True)
+            if self._probe_successes >= probe["successThreshold"]:
+                self._set_ready(ready=True)
         elif self._probe_failures >= probe["failureThreshold"]:
             self._set_ready(ready=False)
 
