@@ -8,9 +8,6 @@ name: covey
 
 x-node: &node
   image: covey
-  build:
-    context: ..
-    dockerfile: deploy/Containerfile
   restart: on-failure
   stop_grace_period: 60s
   read_only: true
@@ -24,7 +21,15 @@ x-node: &node
     retries: 12
     start_period: 10s
 
-x-listen: &listen
+# These use the image that covey-1 builds. Parallel builds of one tag fail with the containerd image store.
+x-joining: &joining
+  <<: *node
+  pull_policy: never
+  depends_on: [covey-1]
+
+x-settings: &settings
+  # By default, each of the three nodes would take half of the machine's memory.
+  COVEY_MEMORY: ${COVEY_MEMORY:-1GiB}
   COVEY_DATA_DIR: /var/lib/covey
   COVEY_API_LISTEN: 0.0.0.0:7400
   COVEY_PEER_LISTEN: 0.0.0.0:7401
@@ -32,9 +37,12 @@ x-listen: &listen
 services:
   covey-1:
     <<: *node
+    build:
+      context: ..
+      dockerfile: deploy/Containerfile
     command: [start, --insecure, --init, flights]
     environment:
-      <<: *listen
+      <<: *settings
       COVEY_API_ADVERTISE: covey-1:7400
       COVEY_PEER_ADVERTISE: covey-1:7401
       COVEY_ZONE: a
@@ -42,10 +50,10 @@ services:
     volumes: ["data-1:/var/lib/covey"]
 
   covey-2:
-    <<: *node
+    <<: *joining
     command: [start, --insecure, --join, "covey-1:7400"]
     environment:
-      <<: *listen
+      <<: *settings
       COVEY_API_ADVERTISE: covey-2:7400
       COVEY_PEER_ADVERTISE: covey-2:7401
       COVEY_ZONE: b
@@ -53,10 +61,10 @@ services:
     volumes: ["data-2:/var/lib/covey"]
 
   covey-3:
-    <<: *node
+    <<: *joining
     command: [start, --insecure, --join, "covey-1:7400"]
     environment:
-      <<: *listen
+      <<: *settings
       COVEY_API_ADVERTISE: covey-3:7400
       COVEY_PEER_ADVERTISE: covey-3:7401
       COVEY_ZONE: c

@@ -98,11 +98,25 @@ def test_one_compose_service_creates_the_cluster_and_at_least_two_join(compose: 
     assert all(("--init" in command) != ("--join" in command) for command in commands)
 
 
+def test_one_compose_service_builds_the_image_and_the_others_never_pull_it(compose: Any) -> None:
+    services = compose["services"]
+    (builder,) = (name for name, service in services.items() if "build" in service)
+    build = services[builder]["build"]
+    assert (DEPLOY / build["context"] / build["dockerfile"]).samefile(DEPLOY / "Containerfile")
+    for name in services.keys() - {builder}:
+        assert services[name]["image"] == services[builder]["image"]
+        assert (services[name]["pull_policy"], services[name]["depends_on"]) == ("never", [builder])
+
+
+def test_each_compose_node_has_a_memory_budget_of_1_gib_by_default(compose: Any) -> None:
+    budgets = {service["environment"]["COVEY_MEMORY"] for service in compose["services"].values()}
+    assert budgets == {"${COVEY_MEMORY:-1GiB}"}
+
+
 def test_compose_ports_and_volumes_match_the_image(compose: Any, image: dict[str, str]) -> None:
     host_ports, volumes = [], []
     for service in compose["services"].values():
-        build, settings = service["build"], service["environment"]
-        assert (DEPLOY / build["context"] / build["dockerfile"]).samefile(DEPLOY / "Containerfile")
+        settings = service["environment"]
         assert set(service.get("depends_on", [])) <= compose["services"].keys()
         api, peer = (settings[f"COVEY_{name}_LISTEN"].split(":")[1] for name in ("API", "PEER"))
         assert image["EXPOSE"].split() == [api, peer]
