@@ -5,6 +5,7 @@
 mod aws_process;
 mod aws_profile;
 mod settings;
+mod transcoding;
 
 use std::fmt;
 use std::sync::Arc;
@@ -19,6 +20,8 @@ use object_store::list::PaginatedListStore;
 use object_store::{Certificate, ClientOptions, ObjectStore, RetryConfig};
 
 use self::settings::Settings;
+pub(crate) use self::transcoding::Transcoded;
+use self::transcoding::TranscodingConnector;
 
 /// How long an object store request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -86,7 +89,9 @@ fn build(
     };
     match bucket {
         BucketName::S3(name) => {
+            // The endpoint may be Google's, which also accepts S3 requests.
             let builder = AmazonS3Builder::new()
+                .with_http_connector(TranscodingConnector)
                 .with_client_options(options)
                 .with_retry(retry);
             let mut builder = settings.apply(builder, AmazonS3Builder::with_config);
@@ -97,6 +102,7 @@ fn build(
         }
         BucketName::Gcs(name) => {
             let builder = GoogleCloudStorageBuilder::new()
+                .with_http_connector(TranscodingConnector)
                 .with_client_options(options)
                 .with_retry(retry);
             let builder = settings.apply(builder, GoogleCloudStorageBuilder::with_config);

@@ -2,6 +2,8 @@
 //!
 //! The copy has the object's size and offsets, with holes for the bytes that were not fetched. A hole is not a valid page, so
 //! reading another column fails. Invariant: all bytes come from one version of the object.
+//!
+//! An object that the store decompresses has no known size or offsets, and is copied whole.
 
 use std::fs::File;
 use std::io;
@@ -11,11 +13,12 @@ use std::sync::Arc;
 
 use covey_files::{ColumnSelection, HEAD_BYTES, TableField, column_ranges, footer_range};
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
-use object_store::{GetOptions, ObjectMeta, ObjectStoreExt as _};
+use object_store::path::Path as ObjectPath;
+use object_store::{GetOptions, ObjectMeta};
 
 use super::blocking;
 use super::objects::{io_error, parse_key};
-use crate::client::Client;
+use crate::client::{Client, Transcoded};
 
 /// The maximum size of a request. Each gets its own timeout.
 const PART_BYTES: u64 = 4 << 20;
@@ -37,7 +40,16 @@ pub(crate) struct NeededColumns {
 }
 
 pub(super) async fn download(client: &Client, key: &str, columns: Option<NeededColumns>) -> io::Result<File> {
-    let object = client.objects.head(&parse_key(key)?).await.map_err(io_error)?;
+    let key = parse_key(key)?;
+    let options = GetOptions {
+        head: true,
+        ..GetOptions::default()
+    };
+    let head = client.objects.get_opts(&key, options).await.map_err(io_error)?;
+    if head.extensions.get::<Transcoded>().is_some() {
+        return download_transcoded(client, &key).await;
+    }
+    let object = head.meta;
     let file = covey_private::temp_file()?;
     file.set_len(object.size)?;
     let mut download = Download {
@@ -55,6 +67,23 @@ pub(super) async fn download(client: &Client, key: &str, columns: Option<NeededC
         None => download.fetch_from(0).await?,
     }
     download.file.try_clone()
+}
+
+/// Copies an object with a single request.
+async fn download_transcoded(client: &Client, key: &ObjectPath) -> io::Result<File> {
+    let mut options = GetOptions::default();
+    options.extensions.insert(Transcoded);
+    let response = client.objects.get_opts(key, options).await.map_err(io_error)?;
+    let mut chunks = response.into_stream();
+    let file = Arc::new(covey_private::temp_file()?);
+    let mut written = 0_u64;
+    while let Some(chunk) = chunks.try_next().await.map_err(io_error)? {
+        let offset = written;
+        written += chunk.len() as u64;
+        let file = Arc::clone(&file);
+        blocking(move || file.write_all_at(&chunk, offset)).await?;
+    }
+    file.try_clone()
 }
 
 struct Download<'a> {
