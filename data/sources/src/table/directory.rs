@@ -19,10 +19,7 @@ const PROBED_NAMES: usize = 100;
 pub(super) async fn list(store: &Arc<Store>) -> Result<Listing, FileReadError> {
     let mut contents = store.list("").await?;
     check_contains_no_table(store, &contents)?;
-    // Object stores represent directories as empty objects.
-    contents
-        .entries
-        .retain(|entry| entry.bytes > 0 || is_table(Path::new(&entry.path)));
+    remove_directory_markers(&mut contents.entries);
     if contents.entries.is_empty() {
         contents.entries.extend(store.head("").await?);
     }
@@ -35,9 +32,11 @@ pub(super) async fn list(store: &Arc<Store>) -> Result<Listing, FileReadError> {
     for (path, reason) in contents.unreadable {
         listing.skipped.push(skipped(&path, reason.to_owned()));
     }
-    for Entry { path, version, .. } in contents.entries {
+    let is_bucket = matches!(store.root, StorageLocation::Bucket { .. });
+    for Entry { path, version, bytes } in contents.entries {
         let file = DataFile {
             version,
+            is_empty_object: is_bucket && bytes == 0 && !path.is_empty(),
             ..DataFile::new(Arc::clone(store), path)
         };
         let reason = file
@@ -97,6 +96,24 @@ fn is_iceberg_data(path: &str) -> bool {
     };
     let has_numbers = partition.len() == 5 && partition.parse::<u32>().is_ok() && task.parse::<u64>().is_ok();
     has_numbers && name.ends_with(".parquet") && uuid.iter().map(|part| part.len()).eq([8, 4, 4, 4, 12])
+}
+
+/// Removes the empty objects that represent directories from entries that are sorted by path.
+///
+/// The client drops the slash from a key such as `day1.parquet/`, so the marker of an empty directory with such a name remains.
+fn remove_directory_markers(entries: &mut Vec<Entry>) {
+    let is_marker = |entry: &Entry| {
+        if entry.bytes > 0 {
+            return false;
+        }
+        let inside = format!("{}/", entry.path);
+        let next = entries.get(entries.partition_point(|other| other.path < inside));
+        !is_table(Path::new(&entry.path)) || next.is_some_and(|other| other.path.starts_with(&inside))
+    };
+    let mut markers = Vec::from_iter(entries.iter().map(is_marker)).into_iter();
+    entries.retain(|_| markers.next() == Some(false));
+    // A file is listed before the marker that has its name.
+    entries.dedup_by(|later, earlier| later.bytes == 0 && later.path == earlier.path);
 }
 
 fn check_contains_no_table(store: &Store, contents: &Contents) -> Result<(), FileReadError> {

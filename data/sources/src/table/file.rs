@@ -28,6 +28,8 @@ pub struct DataFile {
     pub columns: Option<Arc<[TableField]>>,
     /// The rows that the snapshot has deleted from the file.
     pub deletes: Option<Arc<dyn Deletes>>,
+    /// Whether it was listed as an object of zero bytes. That may be a directory's marker, which cannot be downloaded.
+    pub(crate) is_empty_object: bool,
     pub(crate) store: Arc<Store>,
 }
 
@@ -60,6 +62,7 @@ impl DataFile {
             constants: Vec::new(),
             columns: None,
             deletes: None,
+            is_empty_object: false,
             store,
         }
     }
@@ -91,7 +94,7 @@ impl DataFile {
     /// # Errors
     /// If either cannot be fetched, or is outside the permitted locations.
     pub async fn fetch(&self) -> Result<FetchedFile, FileReadError> {
-        self.with_deletes(self.store.file(&self.path).await?).await
+        self.with_deletes(self.open(None).await?).await
     }
 
     /// Like [`Self::fetch`], but fetches only the selected columns of a remote Parquet file. No others can be read.
@@ -108,8 +111,15 @@ impl DataFile {
                 .map(|it| it.key_columns())
                 .unwrap_or_default(),
         };
-        self.with_deletes(self.store.file_with(&self.path, Some(columns)).await?)
-            .await
+        self.with_deletes(self.open(Some(columns)).await?).await
+    }
+
+    async fn open(&self, columns: Option<NeededColumns>) -> Result<File, FileReadError> {
+        if self.is_empty_object {
+            let empty = covey_private::temp_file();
+            return empty.map_err(|error| FileReadError::unreadable(Path::new(&self.name()), &error));
+        }
+        self.store.file_with(&self.path, columns).await
     }
 
     async fn with_deletes(&self, file: File) -> Result<FetchedFile, FileReadError> {
