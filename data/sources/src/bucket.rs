@@ -85,6 +85,15 @@ impl Bucket {
         }
     }
 
+    /// Deletes a directory if it is empty. In Azure's hierarchical namespace, it outlives its objects and stays in listings.
+    pub fn remove_empty_directory(&self, key: &str) -> io::Result<()> {
+        // The client reports a directory as missing, so this never deletes an object. Azure rejects a directory that is not empty.
+        if matches!(self.client.bucket, BucketName::Azure { .. }) && !self.exists(key)? {
+            self.remove(key)?;
+        }
+        Ok(())
+    }
+
     /// Opens an object for reading.
     pub fn read(&self, key: &str) -> io::Result<ObjectReader> {
         let key = parse_key(key)?;

@@ -92,11 +92,16 @@ impl Store {
     /// Removes the mark of [`Self::begin`], so that the backup can no longer be completed.
     pub(crate) fn abandon(&self, backup: &Path) -> Result<(), BackupError> {
         let directory = pending_path(backup);
-        match self {
-            _ if !self.is_unfinished(&directory)? => Ok(()),
-            Self::Disk => fs::remove_dir_all(&directory).map_err(|error| self.io_error(&directory, &error)),
-            Self::Bucket(..) => self.remove(&directory.join(IN_PROGRESS_MARKER)),
+        if self.is_unfinished(&directory)? {
+            match self {
+                Self::Disk => {
+                    fs::remove_dir_all(&directory).map_err(|error| self.io_error(&directory, &error))?
+                }
+                Self::Bucket(..) => self.remove(&directory.join(IN_PROGRESS_MARKER))?,
+            }
         }
+        self.remove_empty_directory(&directory);
+        Ok(())
     }
 
     /// Whether this directory belongs to an incomplete backup. Some object stores keep listing empty prefixes.

@@ -181,8 +181,13 @@ pub fn remove(backup: &Backup) -> Result<Removed, BackupError> {
 pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> Result<Removed, BackupError> {
     let directories = store.directories(root)?;
     let deferred_by = store.abandon_dead(root)?;
-    let others = Backup::all_in(store, root)?;
-    let others = others.iter().filter(|other| !names.contains(other.name.as_str()));
+    let all = Backup::all_in(store, root)?;
+    for name in &directories {
+        if is_backup_name(name) && all.iter().all(|backup| backup.name != *name) {
+            store.remove_empty_directory(&root.join(name));
+        }
+    }
+    let others = all.iter().filter(|other| !names.contains(other.name.as_str()));
     let needed: BTreeSet<PathBuf> = others.flat_map(Backup::shared_paths).collect();
     for name in names {
         store.remove_backup(&root.join(name))?;
@@ -219,6 +224,12 @@ pub(crate) fn remove_all(store: &Store, root: &Path, names: &BTreeSet<&str>) -> 
         crate::reuse::clear_corruption_note(store, root)?;
     }
     Ok(removed)
+}
+
+/// Whether a directory is named like a complete backup, which starts with a time such as `2026-12-20T21-40-16Z`.
+fn is_backup_name(name: &str) -> bool {
+    let form = name.replace(|character: char| character.is_ascii_digit(), "0");
+    form.starts_with("0000-00-00T00-00-00") && !name.ends_with(UNFINISHED)
 }
 
 /// Whether this file is a backup blob. A bucket may hold unrelated objects with the same prefix.

@@ -194,10 +194,21 @@ impl Store {
         self.remove(&backup.join(MANIFEST))?;
         match self {
             Self::Disk => fs::remove_dir_all(backup).map_err(|error| self.io_error(backup, &error)),
-            Self::Bucket(..) => self
-                .files(backup)?
-                .iter()
-                .try_for_each(|(path, ..)| self.remove(path)),
+            Self::Bucket(..) => {
+                for (path, ..) in self.files(backup)? {
+                    self.remove(&path)?;
+                }
+                self.remove_empty_directory(backup);
+                Ok(())
+            }
+        }
+    }
+
+    /// Deletes a bucket's directory if it is empty, because every later listing of the backups would probe it.
+    pub(crate) fn remove_empty_directory(&self, directory: &Path) {
+        if let Self::Bucket(bucket, root) = self {
+            // Best effort: the directory only costs requests, and the next removal of a backup tries again.
+            let _ = key(root, directory).and_then(|key| bucket.remove_empty_directory(key));
         }
     }
 }

@@ -1,1 +1,1 @@
-"""Object stores on loopback, for `cloud_stores.py`."""
+"""Object stores on loopback."""
