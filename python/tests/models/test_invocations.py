@@ -136,7 +136,30 @@ def with_optional_column(mlflow: Any) -> tuple[str, dict[str, Any]]:
     }
 
 
+def with_arrays(**example: list[Any]) -> tuple[str, dict[str, Any]]:
+    def weigh(model_input: Any) -> Any:
+        rows = (np.hstack([np.ravel(it) for it in row]) for row in model_input.to_numpy())
+        return np.array([row @ np.arange(1.0, len(row) + 1) for row in rows])
+
+    weigh.__annotations__ = {}
+    return "pyfunc", {"python_model": weigh, "input_example": pd.DataFrame(example)}
+
+
+EMBEDDINGS = [[1.0, 2.0, 3.0], [0.5, 0.25, 4.0]]
 CASES = {
+    "array": Case(
+        lambda _: with_arrays(embedding=EMBEDDINGS, age=[5.0, 7.0]),
+        [
+            {"inputs": {"embedding": EMBEDDINGS[0], "age": 5.0}},
+            {"instances": {"age": 7.0, "embedding": EMBEDDINGS[1]}},
+            {"inputs": [{"embedding": each, "age": 5.0} for each in EMBEDDINGS]},
+            {"inputs": {"embedding": EMBEDDINGS[0]}},
+        ],
+    ),
+    "only-array": Case(
+        lambda _: with_arrays(embedding=EMBEDDINGS),
+        [{"inputs": {"embedding": EMBEDDINGS[0]}}, {"inputs": EMBEDDINGS[1]}, {"inputs": {"other": 1.0}}],
+    ),
     "defaults": Case(
         with_defaults,
         [
@@ -241,6 +264,14 @@ def test_both_servers_give_the_same_responses(client: covey.Client, case: str) -
     for body, response in zip(CASES[case].requests, expected, strict=True):
         assert with_types(list(post(f"{url}/invocations", body)[:2])) == with_types(list(response)), body
     client.delete("deployment", f"invoked-{case}")
+
+
+def test_an_array_input_is_also_accepted_as_a_column(client: covey.Client) -> None:
+    _, url = deploy(client, "array", "columnar")
+    wait_until(lambda: is_ready(url))
+    body = {"inputs": {"embedding": EMBEDDINGS, "age": [5.0, 7.0]}}
+    assert post(f"{url}/invocations", body)[:2] == (200, {"predictions": [34.0, 41.0]})
+    client.delete("deployment", "columnar")
 
 
 def test_parameters_apply_on_every_route_and_unused_fields_are_reported(client: covey.Client) -> None:

@@ -1,6 +1,7 @@
 //! MLflow's scoring protocol. A request becomes an ordinary prediction, and the response has the layout that was recorded from the
 //! model's pyfunc.
 
+mod arrays;
 mod request;
 mod response;
 mod rows;
@@ -54,7 +55,7 @@ impl InferenceApi {
         // Checked first, so that a request without a response is not counted as served.
         Layout::of(schema.spec())?;
         let parse = move || {
-            let request = Request::parse(format, &body)?;
+            let request = Request::parse(format, &body, &schema)?;
             let rows = rows::convert(request.table, &schema)?;
             Ok::<_, Failure>((rows, request.parameters, request.ignored, schema))
         };

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use covey_proto::convert::inference::json::without_nan;
 use covey_proto::convert::inference::request::TENSORS_MAX;
 use covey_runtime::error::Failure;
+use covey_serving::RequestSchema;
 use serde_json::{Map, Value as Json};
+
+use super::arrays;
 
 /// The fields that can hold the rows.
 const FORMATS: [&str; 4] = ["dataframe_split", "dataframe_records", "instances", "inputs"];
@@ -57,7 +60,7 @@ impl Format {
 }
 
 impl Request {
-    pub(super) fn parse(format: Format, body: &[u8]) -> Result<Self, Failure> {
+    pub(super) fn parse(format: Format, body: &[u8], schema: &RequestSchema) -> Result<Self, Failure> {
         if format == Format::Csv {
             return Ok(Self {
                 table: csv(body).map_err(|reason| Failure::invalid("the CSV request", reason))?,
@@ -78,7 +81,11 @@ impl Request {
             ("dataframe_split", Json::Object(parts)) => split(parts),
             ("dataframe_split", _) => Err("it must be an object with `columns` and `data`".to_owned()),
             (_, Json::Array(rows)) if rows.first().is_some_and(Json::is_object) => records(rows),
-            (_, Json::Array(rows)) => Ok(Table::Tensor(rows)),
+            (_, Json::Array(items)) => Ok(match arrays::only_input(&items, schema) {
+                Some(input) => Table::Named(vec![(input, vec![Json::Array(items)])]),
+                None => Table::Tensor(items),
+            }),
+            (_, Json::Object(row)) if arrays::is_one_row(&row, schema) => records(vec![Json::Object(row)]),
             (_, Json::Object(named)) => columns(named),
             (_, scalar) => Ok(Table::Tensor(vec![scalar])),
         };
