@@ -69,6 +69,17 @@ def test_typed_cells_keep_their_values(node: Covey, writer: str) -> None:
     assert [(*row[:4], row[4].rstrip("0")) for row in view.rows()] == expected
 
 
+def test_built_in_thai_formats_are_dates(node: Covey) -> None:
+    view, formats = View(node, day="date"), [*range(71, 79), 80, 81]
+    book, sheet = with_openpyxl(["day"], [[45_000]] * len(formats))
+    for (cell,), number in zip(sheet[f"D2:D{len(formats) + 1}"], formats, strict=True):
+        cell.number_format = "0"
+        cell._style.numFmtId = number  # noqa: SLF001 (openpyxl has no codes for these IDs)
+    book.save(view.directory / "book.xlsx")
+    view.ingest("push", rows=len(formats))
+    assert view.values() == ["2023-03-15"] * len(formats)
+
+
 def test_escaped_characters_and_rich_text_are_read(node: Covey) -> None:
     view = View(node, note="string")
     book, sheet = with_xlsxwriter(view, ["note"], 3)

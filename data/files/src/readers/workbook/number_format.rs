@@ -48,17 +48,20 @@ struct Section {
 }
 
 impl NumberFormat {
-    /// The format with a predefined ID. Those from 27 to 36 and from 50 to 58 are East Asian dates.
+    /// The format with a predefined ID. Those from 27 to 36 and from 50 to 58 are East Asian dates, and those from 71 to 81 Thai.
     pub(super) const fn built_in(id: u32) -> Self {
         match id {
-            14..=22 | 27..=36 | 45 | 47 | 50..=58 => Self::Date,
-            46 => Self::Duration,
+            14..=22 | 27..=36 | 45 | 47 | 50..=58 | 71..=78 | 80 | 81 => Self::Date,
+            46 | 79 => Self::Duration,
             _ => Self::Plain,
         }
     }
 
     pub(super) fn parse(code: &str) -> Self {
         let code: String = code.chars().take(CODE_CHARS_MAX).collect();
+        if is_thai_date(&code) {
+            return if code.starts_with('[') { Self::Duration } else { Self::Date };
+        }
         let sections = sections(&code);
         let mut tokens = sections[0].tokens.iter();
         match tokens.find(|token| matches!(token, Token::Date | Token::Elapsed)) {
@@ -87,6 +90,13 @@ pub(super) fn show(code: &str, value: f64) -> Shown {
         None if section.has_digit_prefix() || integer.len() < section.digits_min() => Shown::Unsupported,
         None => Shown::Number,
     }
+}
+
+/// Whether a code has only Thai date letters and separators. Next to a number, those letters are part of a unit such as the baht.
+fn is_thai_date(code: &str) -> bool {
+    let is_letter = |character: char| "วดปชนท".contains(character);
+    let is_allowed = |character: char| is_letter(character) || "[]/-:.,\\ 0".contains(character);
+    code.trim_start_matches('[').starts_with(is_letter) && code.chars().all(is_allowed)
 }
 
 /// Fills the places from the right. The first one takes all remaining digits.
@@ -257,6 +267,28 @@ mod tests {
             for code in codes {
                 assert_eq!(NumberFormat::parse(code), expected, "{code}");
             }
+        }
+    }
+
+    #[test]
+    fn thai_formats_are_dates_by_id_and_by_code() {
+        for (id, code, expected) in [
+            (70, "t# ??/??", NumberFormat::Plain),
+            (71, "ว/ด/ปปปป", NumberFormat::Date),
+            (72, "ว-ดดด-ปป", NumberFormat::Date),
+            (73, "ว-ดดด", NumberFormat::Date),
+            (74, "ดดด-ปป", NumberFormat::Date),
+            (75, "ช:นน", NumberFormat::Date),
+            (76, "ช:นน:ทท", NumberFormat::Date),
+            (77, "ว/ด/ปปปป ช:นน", NumberFormat::Date),
+            (78, "นน:ทท", NumberFormat::Date),
+            (79, "[ช]:นน:ทท", NumberFormat::Duration),
+            (80, "นน:ทท.0", NumberFormat::Date),
+            (81, "d/m/bb", NumberFormat::Date),
+            (164, "#,##0.00 บาท", NumberFormat::Plain),
+        ] {
+            assert_eq!(NumberFormat::built_in(id), expected, "{id}");
+            assert_eq!(NumberFormat::parse(code), expected, "{code}");
         }
     }
 
