@@ -4,6 +4,7 @@
 //! joins its [`history`], whose older rows are packed by column into a [`block`]. A time range with many rows also has a [`tile`], a
 //! partial aggregate, so that a [`read`] of a 30-day sum combines a few tiles with the rows at the window's edges.
 
+pub mod backdate;
 pub mod block;
 pub mod checks;
 pub mod columnar_push;

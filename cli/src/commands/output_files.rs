@@ -164,15 +164,25 @@ async fn export(client: &Client, request: v1::ExportOutputRequest) -> Result<(),
         bar.set_position(message.parts_done);
         if message.complete {
             bar.finish_and_clear();
-            if message.repeated {
-                print_notice(&format!(
-                    "already exported to this table of {location}; nothing was written. To export it again, delete its row in `covey_exports`"
-                ));
-            } else {
-                print_notice(&format!("exported to {location}"));
-            }
+            print_notice(&outcome(&message, &location));
             return Ok(());
         }
     }
     Err(CliError::unavailable("the export ended early", "repeat it"))
+}
+
+/// What an export has done. A node of an earlier release reports no rows and no reason.
+fn outcome(last: &v1::ExportOutputProgress, location: &str) -> String {
+    if last.repeated {
+        return format!(
+            "already exported to this table of {location}; nothing was written. To export it again, delete its row in `covey_exports`"
+        );
+    }
+    let details = match (last.rows_written, last.rows_deleted) {
+        _ if !last.skipped.is_empty() => format!(": nothing was written, because {}", last.skipped),
+        (Some(written), Some(deleted @ 1..)) => format!(": {written} rows written, {deleted} deleted"),
+        (Some(written), _) => format!(": {written} rows written"),
+        (None, _) => String::new(),
+    };
+    format!("exported to {location}{details}")
 }

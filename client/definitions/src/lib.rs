@@ -14,6 +14,7 @@ mod plan;
 mod project;
 mod prune;
 mod settings;
+mod source_changes;
 mod status;
 mod topology;
 mod yaml;

@@ -66,6 +66,7 @@ pub fn plan<'a>(
                 details: if change == UNCHANGED { None } else { planned.get(&index).cloned() },
             });
         }
+        crate::source_changes::describe(client, &objects, &mut reply.steps).await;
         reply.steps.extend(undefined.iter().map(prune::step));
         Ok(reply)
     })

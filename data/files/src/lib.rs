@@ -30,7 +30,9 @@ pub use options::{
     DateOrder, DecimalSeparator, Escape, FileFormat, FormatOptions, ReadOptions, TimestampUnit, ValueOptions,
 };
 pub use parsing::cell::{column_from_json, to_json, value_from_json};
-pub use parsing::timestamp::{parse as parse_timestamp, to_text as format_timestamp};
+pub use parsing::timestamp::{
+    is_local as is_local_time, parse as parse_timestamp, to_text as format_timestamp,
+};
 pub use payload::row_payloads;
 pub use readers::columnar::{RowKeys, column_ranges, footer_range, read_parquet_metadata};
 pub use readers::format::{HEAD_BYTES, detect_format, is_table, skip_reason, skip_reason_by_name};

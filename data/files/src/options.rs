@@ -140,6 +140,13 @@ impl ValueOptions {
         "timezone",
     ];
 
+    /// How far local times are ahead of UTC at a time, in microseconds; `None` without a `timezone`.
+    pub fn utc_offset_micros(&self, at: covey_values::Timestamp) -> Option<i64> {
+        let at = jiff::Timestamp::from_microsecond(at.micros()).ok()?;
+        let offset = self.timezone.as_ref()?.to_offset(at);
+        Some(i64::from(offset.seconds()) * 1_000_000)
+    }
+
     /// Sets one of [`Self::KEYS`]. The error describes the valid values.
     fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         match (name, value) {

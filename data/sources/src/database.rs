@@ -5,12 +5,13 @@
 //! Invariant: errors contain no secret of the connection.
 
 mod dialect;
+mod driver;
 
 use std::fmt;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use arrow_array::{ArrayRef, RecordBatch};
+use arrow_array::{ArrayRef, RecordBatch, RecordBatchReader};
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use covey_files::FileReadError;
@@ -18,6 +19,7 @@ pub use covey_files::address::DatabaseName;
 pub use covey_files::connection::DatabaseLogin;
 
 pub use self::dialect::{Dialect, TableName};
+pub use self::driver::{Driver, Ingestion, Names, Parameters, find_name};
 use crate::MissingFeature;
 
 static CONNECTOR: OnceLock<&'static dyn Connector> = OnceLock::new();
@@ -25,8 +27,8 @@ static CONNECTOR: OnceLock<&'static dyn Connector> = OnceLock::new();
 /// What a session may do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
-    /// Only queries that start with `SELECT` or `WITH`. With PostgreSQL and SQLite they are read-only, and see one snapshot until
-    /// [`Session::commit`].
+    /// Only queries that start with `SELECT` or `WITH`. With PostgreSQL and SQLite they are read-only. PostgreSQL keeps their tables
+    /// locked against `TRUNCATE` until [`Session::commit`].
     Read,
     /// Any statement, in a transaction. Never pass it SQL that a user wrote.
     Write,
@@ -44,6 +46,9 @@ pub struct SessionConfig {
     /// The target size of a batch. SQLite counts rows instead, one per KiB, and other drivers follow their own options.
     pub batch_bytes: usize,
 }
+
+/// Batches that a driver pulls on its own thread.
+pub type RowStream = Box<dyn RecordBatchReader + Send>;
 
 /// Opens sessions.
 #[async_trait]
@@ -72,8 +77,15 @@ pub trait Session: Send {
     /// Creates a table with the driver's types for these columns. It needs [`Mode::Write`].
     async fn create(&mut self, table: &TableName, columns: SchemaRef) -> Result<(), DatabaseError>;
 
-    /// Inserts rows in bulk. Their types must be the table's: the PostgreSQL driver does not check them. It needs [`Mode::Write`].
-    async fn append(&mut self, table: &TableName, rows: RecordBatch) -> Result<(), DatabaseError>;
+    /// Runs a `CREATE TABLE` statement. It commits the transaction if the driver cannot create tables in one. It needs [`Mode::Write`].
+    async fn define(&mut self, sql: &str) -> Result<(), DatabaseError>;
+
+    /// Inserts rows in one bulk ingestion. Their types must be the table's: the PostgreSQL driver does not check them. It needs
+    /// [`Mode::Write`].
+    async fn append(&mut self, table: &TableName, rows: RowStream) -> Result<(), DatabaseError>;
+
+    /// Creates a temporary table with these rows. It needs [`Mode::Write`].
+    async fn stage(&mut self, table: &TableName, rows: RowStream) -> Result<(), DatabaseError>;
 
     /// Ends the transaction. The next call starts another.
     async fn commit(&mut self) -> Result<(), DatabaseError>;

@@ -8,7 +8,7 @@ use adbc_core::{CancelHandle, Connection as _, Optionable as _, Statement as _};
 use adbc_driver_manager::{ManagedConnection, ManagedStatement};
 use arrow_array::{ArrayRef, RecordBatch, RecordBatchReader, StringArray};
 use arrow_schema::SchemaRef;
-use covey_sources::database::{Dialect, Mode, SessionConfig, TableName};
+use covey_sources::database::{Dialect, Driver, Mode, Parameters, RowStream, SessionConfig, TableName};
 use tokio::sync::watch;
 
 /// The assumed size of a row, for the SQLite driver's batch size.
@@ -22,6 +22,7 @@ pub(crate) struct Connection {
     result: Option<(Box<dyn RecordBatchReader + Send>, ManagedStatement)>,
     inner: ManagedConnection,
     config: SessionConfig,
+    driver: &'static Driver,
     dialect: Dialect,
     has_begun: bool,
     cancel: watch::Sender<Cancel>,
@@ -33,11 +34,13 @@ impl Connection {
         config: SessionConfig,
         cancel: watch::Sender<Cancel>,
     ) -> Result<Self> {
-        let dialect = Dialect::of(&config.login.name);
+        let driver = Driver::of(&config.login.name);
+        let dialect = driver.dialect;
         let mut this = Self {
             result: None,
             inner,
             config,
+            driver,
             dialect,
             has_begun: false,
             cancel,
@@ -47,7 +50,12 @@ impl Connection {
             this.run(&format!("PRAGMA busy_timeout = {millis}"))?;
         }
         if this.has_transactions() {
-            this.set_auto_commit("false")?;
+            this.set_auto_commit("false").map_err(|mut error| {
+                error
+                    .message
+                    .insert_str(0, "the driver cannot begin a transaction: ");
+                error
+            })?;
         } else {
             // Most drivers lack this option, and then only the privileges of the database user apply.
             let _ = this.inner.set_option(OptionConnection::ReadOnly, "true".into());
@@ -103,27 +111,26 @@ impl Connection {
     pub(crate) fn columns(&mut self, table: &TableName) -> Result<Option<SchemaRef>> {
         let quoted = self.dialect.table(table);
         let parameter = self.dialect.parameter(0, &arrow_schema::DataType::Utf8);
-        let (lookup, name) = match self.dialect {
-            Dialect::Postgres => (
+        let schema = table.schema.as_deref();
+        let (lookup, names) = match (self.dialect, self.driver.table_lookup) {
+            (_, Some(lookup)) => (lookup.to_owned(), vec![schema.unwrap_or_default(), &table.name]),
+            (Dialect::Postgres, None) => (
                 format!("SELECT 1 WHERE to_regclass({parameter}) IS NOT NULL"),
-                &quoted,
+                vec![quoted.as_str()],
             ),
-            Dialect::Sqlite => (
+            (Dialect::Sqlite, None) => (
                 format!("SELECT 1 FROM pragma_table_info({parameter})"),
-                &table.name,
+                vec![table.name.as_str()],
             ),
-            Dialect::Backticks | Dialect::Standard => {
-                return match self
-                    .inner
-                    .get_table_schema(None, table.schema.as_deref(), &table.name)
-                {
+            (Dialect::Backticks | Dialect::Standard, None) => {
+                return match self.inner.get_table_schema(None, schema, &table.name) {
                     Err(error) if error.status == Status::NotFound => Ok(None),
                     found => Ok(Some(Arc::new(found?))),
                 };
             }
         };
-        let name: ArrayRef = Arc::new(StringArray::from(vec![name.as_str()]));
-        self.query(&lookup, vec![name])?;
+        let array = |name: &str| Arc::new(StringArray::from(vec![name])) as ArrayRef;
+        self.query(&lookup, names.into_iter().map(array).collect())?;
         if self.drain()? == 0 {
             return Ok(None);
         }
@@ -132,17 +139,31 @@ impl Connection {
         Ok(Some(columns))
     }
 
-    pub(crate) fn ingest(&mut self, table: &TableName, rows: RecordBatch, mode: IngestMode) -> Result<()> {
-        self.require_write()?;
-        self.begin()?;
-        let mut statement = self.statement()?;
-        statement.set_option(OptionStatement::TargetTable, table.name.as_str().into())?;
-        if let Some(schema) = &table.schema {
-            statement.set_option(OptionStatement::TargetDbSchema, schema.as_str().into())?;
-        }
-        statement.set_option(OptionStatement::IngestMode, mode.into())?;
-        statement.bind(rows)?;
+    pub(crate) fn create(&mut self, table: &TableName, columns: SchemaRef) -> Result<()> {
+        self.change_schema(|this| {
+            let mut statement = this.ingestion(table, IngestMode::Create)?;
+            statement.bind(RecordBatch::new_empty(columns))?;
+            statement.execute_update().map(drop)
+        })
+    }
+
+    pub(crate) fn define(&mut self, sql: &str) -> Result<()> {
+        self.change_schema(|this| this.execute(sql, Vec::new()).map(drop))
+    }
+
+    pub(crate) fn append(&mut self, table: &TableName, rows: RowStream) -> Result<()> {
+        let mut statement = self.ingestion(table, IngestMode::Append)?;
+        statement.bind_stream(rows)?;
         statement.execute_update().map(drop)
+    }
+
+    pub(crate) fn stage(&mut self, table: &TableName, rows: RowStream) -> Result<()> {
+        self.change_schema(|this| {
+            let mut statement = this.ingestion(table, IngestMode::Create)?;
+            statement.set_option(OptionStatement::Temporary, "true".into())?;
+            statement.bind_stream(rows)?;
+            statement.execute_update().map(drop)
+        })
     }
 
     pub(crate) fn commit(&mut self) -> Result<()> {
@@ -160,6 +181,30 @@ impl Connection {
             self.set_auto_commit("true")?;
         }
         Ok(())
+    }
+
+    fn ingestion(&mut self, table: &TableName, mode: IngestMode) -> Result<ManagedStatement> {
+        self.require_write()?;
+        self.begin()?;
+        let mut statement = self.statement()?;
+        statement.set_option(OptionStatement::TargetTable, table.name.as_str().into())?;
+        if let Some(schema) = &table.schema {
+            statement.set_option(OptionStatement::TargetDbSchema, schema.as_str().into())?;
+        }
+        statement.set_option(OptionStatement::IngestMode, mode.into())?;
+        Ok(statement)
+    }
+
+    /// Creates a table, between two transactions if the database cannot do so in one.
+    fn change_schema(&mut self, change: impl FnOnce(&mut Self) -> Result<()>) -> Result<()> {
+        if self.driver.creates_in_transactions {
+            return change(self);
+        }
+        self.require_write()?;
+        self.commit()?;
+        self.set_auto_commit("true")?;
+        change(self)?;
+        self.set_auto_commit("false")
     }
 
     fn set_auto_commit(&mut self, value: &str) -> Result<()> {
@@ -186,7 +231,8 @@ impl Connection {
         match (self.dialect, self.config.mode) {
             (Dialect::Postgres, Mode::Read) => {
                 self.set_auto_commit("false")?;
-                self.run("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY")?;
+                // A snapshot from before a wait for a lock would see a table that was truncated or swapped meanwhile as empty.
+                self.run("SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ ONLY")?;
                 // Parameters pass through strings, which must be exact.
                 self.run("SET LOCAL DateStyle = ISO")?;
                 self.run("SET LOCAL extra_float_digits = 3")
@@ -230,6 +276,9 @@ impl Connection {
         let mut statement = self.statement()?;
         statement.set_sql_query(sql)?;
         if !parameters.is_empty() {
+            if self.driver.parameters == Parameters::Prepared {
+                statement.prepare()?;
+            }
             let named = parameters
                 .into_iter()
                 .enumerate()

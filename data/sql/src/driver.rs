@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use adbc_core::options::{AdbcVersion, OptionDatabase, OptionValue};
 use adbc_core::{Database as _, Driver as _, LOAD_FLAG_DEFAULT};
 use adbc_driver_manager::{ManagedConnection, ManagedDriver};
-use covey_sources::database::{DatabaseError, DatabaseLogin, DatabaseName, ErrorKind, Mode};
+use covey_sources::database::{DatabaseError, DatabaseLogin, DatabaseName, Driver, ErrorKind, Mode};
 use parking_lot::Mutex;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
@@ -35,7 +35,7 @@ pub(crate) fn connect(login: &DatabaseLogin, mode: Mode) -> Result<ManagedConnec
     }
     let options = options(login, mode).into_iter();
     let options = options.map(|(key, value)| (OptionDatabase::from(key), OptionValue::String(value)));
-    load(&login.driver)?
+    load(&login.driver, Driver::of(&login.name))?
         .new_database_with_opts(options)
         .and_then(|database| database.new_connection())
         .map_err(|error| DatabaseError::new(ErrorKind::Connection, redact(&error.message, settings(login))))
@@ -53,12 +53,14 @@ pub(crate) fn encode(text: &str) -> String {
     utf8_percent_encode(text, NON_ALPHANUMERIC).to_string()
 }
 
-fn load(library: &Path) -> Result<ManagedDriver, DatabaseError> {
+fn load(library: &Path, abilities: &Driver) -> Result<ManagedDriver, DatabaseError> {
     let mut loaded = LOADED.lock();
     if let Some(driver) = loaded.get(library) {
         return Ok(driver.clone());
     }
-    let open = |version| ManagedDriver::load_from_name(library, None, version, LOAD_FLAG_DEFAULT, None);
+    let entry_point = abilities.entry_point.map(str::as_bytes);
+    let open =
+        |version| ManagedDriver::load_from_name(library, entry_point, version, LOAD_FLAG_DEFAULT, None);
     let driver = open(AdbcVersion::V110)
         .or_else(|_| open(AdbcVersion::V100))
         .map_err(|error| {

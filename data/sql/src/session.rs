@@ -3,12 +3,11 @@
 use std::sync::mpsc;
 use std::thread::{self, JoinHandle};
 
-use adbc_core::options::IngestMode;
 use arrow_array::{ArrayRef, RecordBatch};
 use arrow_schema::SchemaRef;
 use async_trait::async_trait;
 use covey_sources::database::{
-    Connector, DatabaseError, DatabaseName, ErrorKind, Session, SessionConfig, TableName,
+    Connector, DatabaseError, DatabaseName, ErrorKind, RowStream, Session, SessionConfig, TableName,
 };
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
@@ -143,15 +142,22 @@ impl Session for ThreadSession {
 
     async fn create(&mut self, table: &TableName, columns: SchemaRef) -> Result<(), DatabaseError> {
         let table = table.clone();
-        let rows = RecordBatch::new_empty(columns);
-        self.call(move |it| it.ingest(&table, rows, IngestMode::Create))
-            .await
+        self.call(move |it| it.create(&table, columns)).await
     }
 
-    async fn append(&mut self, table: &TableName, rows: RecordBatch) -> Result<(), DatabaseError> {
+    async fn define(&mut self, sql: &str) -> Result<(), DatabaseError> {
+        let sql = sql.to_owned();
+        self.call(move |it| it.define(&sql)).await
+    }
+
+    async fn append(&mut self, table: &TableName, rows: RowStream) -> Result<(), DatabaseError> {
         let table = table.clone();
-        self.call(move |it| it.ingest(&table, rows, IngestMode::Append))
-            .await
+        self.call(move |it| it.append(&table, rows)).await
+    }
+
+    async fn stage(&mut self, table: &TableName, rows: RowStream) -> Result<(), DatabaseError> {
+        let table = table.clone();
+        self.call(move |it| it.stage(&table, rows)).await
     }
 
     async fn commit(&mut self) -> Result<(), DatabaseError> {

@@ -13,7 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
 use covey_state::access::{Action, Object, ObjectKind, WorkKind};
-use covey_state::rows::source::Source;
+use covey_state::rows::source::{Decision, Source};
 use tonic::{Request, Response, Status};
 
 use crate::locations;
@@ -146,6 +146,27 @@ impl Sources for SourcesApi {
             .await?;
         sources::remove(&self.context, &caller, request.into_inner().name).await?;
         Ok(Response::new(v1::RemoveSourceReply {}))
+    }
+
+    async fn review_source(
+        &self,
+        request: Request<v1::ReviewSourceRequest>,
+    ) -> Result<Response<v1::ReviewSourceReply>, Status> {
+        let caller = Caller::of(&request);
+        let visibility = Guard::visibility(request.extensions())?;
+        let name = &request.get_ref().name;
+        self.authorize_removal(&caller, &visibility, name).await?;
+        let listed = self
+            .find(&caller, &visibility, name)
+            .await?
+            .source
+            .unwrap_or_default();
+        let view = listed.source.unwrap_or_default().view;
+        visibility.require(Action::Write, Object::named(ObjectKind::View, &view))?;
+        let decision = Decision::try_from(request.get_ref()).map_err(Failure::from)?;
+        sources::review(&self.context, &caller, name, decision).await?;
+        let mass_deletion = listed.mass_deletion;
+        Ok(Response::new(v1::ReviewSourceReply { mass_deletion }))
     }
 }
 

@@ -93,6 +93,7 @@ impl TrainingApi {
                 let mut warnings =
                     dataset::null_features::warnings(&self.context, &manifest, &spec.exclude).await;
                 warnings.extend(dataset::staleness::definition_warning(&self.context, &manifest));
+                warnings.extend(dataset::source_history::warnings(&self.context, &manifest).await);
                 warnings.extend(covey_training::free_text_warnings(&self.context, &manifest, spec).await);
                 warnings
             }

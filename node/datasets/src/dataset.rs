@@ -26,6 +26,7 @@ mod row_filter;
 mod served_spine;
 mod shuffle;
 mod slice;
+pub mod source_history;
 mod spool;
 pub mod staleness;
 mod view_spine;

@@ -6,6 +6,7 @@
 mod columns;
 mod ledger;
 mod rows;
+mod stream;
 mod table;
 
 use std::collections::BTreeMap;
@@ -93,7 +94,7 @@ impl Export {
             parts_done: parts_done as u64,
             parts_total: self.parts.len() as u64,
             complete,
-            repeated: false,
+            ..Default::default()
         };
         let claim = self.artifact.digest.to_string();
         let parts: Vec<v1::OutputPart> = self.parts.iter().cloned().map(Into::into).collect();
@@ -105,7 +106,12 @@ impl Export {
         let files: Vec<(String, u64)> = sizes
             .chain([(MANIFEST_NAME.to_owned(), manifest.len() as u64)])
             .collect();
-        if !target.has_all(&files).map_err(failed)? {
+        let mut last = report(self.parts.len(), true);
+        if target.has_all(&files).map_err(failed)? {
+            last.rows_written = Some(0);
+            last.skipped = format!("`{}` already has all files of this output", target.shown);
+        } else {
+            last.rows_written = Some(self.parts.iter().map(|it| it.rows).sum());
             target.remove(MANIFEST_NAME).map_err(failed)?;
             target.put(CLAIM_NAME, |file| {
                 file.write_all(claim.as_bytes()).map_err(failed)
@@ -132,7 +138,7 @@ impl Export {
                 file.write_all(manifest.as_bytes()).map_err(failed)
             })?;
         }
-        let _ = progress.blocking_send(Ok(report(self.parts.len(), true)));
+        let _ = progress.blocking_send(Ok(last));
         Ok(())
     }
 }

@@ -12,6 +12,7 @@ mod input_lag;
 mod locations;
 mod owner;
 mod reader;
+mod review;
 mod session;
 mod share;
 mod status;
@@ -41,6 +42,7 @@ pub use self::input_lag::measure_input_lags;
 pub(crate) use self::owner::masked_columns;
 pub use self::owner::{check_owner, permissions};
 pub use self::reader::run_readers;
+pub use self::review::review;
 pub use self::status::{Measurements, SourceMeasurement, get, list, measure};
 
 /// The name under which rows of sources are written.
@@ -55,6 +57,9 @@ enum IngestError {
     /// A recovery has undone a change of the source.
     #[error(transparent)]
     Undone(FileReadError),
+    /// A read has removed most of the view.
+    #[error("a second read must confirm a deletion")]
+    Unconfirmed,
     #[error("{}", chain(.0))]
     Cluster(Failure),
 }
@@ -172,6 +177,7 @@ pub(crate) async fn decode_messages(
         .map(|batch| for_view(source, view, batch))
         .map_err(|error| match error {
             IngestError::Cluster(failure) => failure,
+            IngestError::Unconfirmed => Failure::internal("decoding messages", error.to_string()),
             IngestError::External(error) | IngestError::Undone(error) => {
                 Failure::Rejected(Rejection::WrongState {
                     kind: "source".to_owned(),

@@ -215,6 +215,7 @@ fn adds_data(command: &Command) -> bool {
                 | Command::AdvanceJob { .. }
                 | Command::FlushDrift { .. }
                 | Command::Log(_)
+                | Command::Stream(covey_state::rows::derivation::StreamCommand::Backdate(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::Derive(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::DeriveAll(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::RepairOrder(..))

@@ -2,8 +2,8 @@
 
 use covey_state::Timestamp;
 use covey_state::rows::source::{
-    Envelope, IcebergCatalog, MessageFormat, OnRecreate, Source, SourceOptions, SqlOptions, StartPosition,
-    TableMode,
+    Decision, DeletionStage, Envelope, IcebergCatalog, MassDeletion, MessageFormat, OnRecreate, RereadScope,
+    Source, SourceOptions, SqlOptions, StartPosition, TableMode,
 };
 
 use super::InvalidField;
@@ -93,6 +93,7 @@ impl TryFrom<v1::SourceOptions> for SourceOptions {
                     snapshot_every_micros: sql.snapshot_every_micros,
                 })
             }),
+            delete_percent_max: options.delete_percent_max,
             on_recreate: match known("on_recreate", options.on_recreate)? {
                 wire::OnRecreate::Unspecified => None,
                 wire::OnRecreate::Stop => Some(OnRecreate::Stop),
@@ -148,6 +149,7 @@ impl From<SourceOptions> for v1::SourceOptions {
             consumer_group: options.consumer_group.unwrap_or_default(),
             connection: options.connection.unwrap_or_default(),
             on_recreate: on_recreate.into(),
+            delete_percent_max: options.delete_percent_max,
             sql: options.sql.map(|sql| wire::Sql {
                 table: sql.table.unwrap_or_default(),
                 query: sql.query.unwrap_or_default(),
@@ -155,6 +157,38 @@ impl From<SourceOptions> for v1::SourceOptions {
                 overlap_micros: sql.overlap_micros,
                 snapshot_every_micros: sql.snapshot_every_micros,
             }),
+        }
+    }
+}
+
+impl From<MassDeletion> for v1::MassDeletion {
+    fn from(deletion: MassDeletion) -> Self {
+        let stage = match deletion.stage {
+            DeletionStage::Unconfirmed => v1::mass_deletion::Stage::Unconfirmed,
+            DeletionStage::Held => v1::mass_deletion::Stage::Held,
+            DeletionStage::Approved => v1::mass_deletion::Stage::Approved,
+            DeletionStage::Applied => v1::mass_deletion::Stage::Applied,
+        };
+        Self {
+            rows: deletion.rows,
+            view_rows: deletion.view_rows,
+            at_micros: deletion.at.micros(),
+            stage: stage.into(),
+        }
+    }
+}
+
+impl TryFrom<&v1::ReviewSourceRequest> for Decision {
+    type Error = InvalidField;
+
+    fn try_from(request: &v1::ReviewSourceRequest) -> Result<Self, InvalidField> {
+        use v1::review_source_request::Decision as Wire;
+        match known("decision", request.decision)? {
+            Wire::Unspecified => Err(InvalidField::new("decision", "it is required")),
+            Wire::ApproveDeletion => Ok(Self::ApproveDeletion),
+            Wire::Reread => Ok(Self::Reread(RereadScope::Redeclared)),
+            Wire::RereadAll => Ok(Self::Reread(RereadScope::Everything)),
+            Wire::KeepHistory => Ok(Self::KeepHistory),
         }
     }
 }

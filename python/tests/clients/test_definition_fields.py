@@ -61,7 +61,7 @@ EFFECTIVE = {
     "Source": "name view from rename every_micros options",
     "SourceOptions": (
         "lag_max_micros file_options mode catalog format schema_registry envelope start start_at_micros "
-        "consumer_group connection on_recreate sql"
+        "consumer_group connection on_recreate sql delete_percent_max"
     ),
     "SourceOptions.IcebergCatalog": "url table warehouse connection",
     "SourceOptions.Sql": "table query cursor overlap_micros snapshot_every_micros",

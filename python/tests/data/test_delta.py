@@ -151,6 +151,27 @@ def test_follow_mode_writes_only_changes_and_keeps_the_past(node: Shell, worker:
     assert [total(view, at) for at in times] == [200, 1190, 190, 200]
 
 
+def test_follow_mode_holds_a_mass_deletion_and_rereads_a_changed_declaration(
+    node: Shell, worker: Worker
+) -> None:
+    at = datetime.now(timezone.utc) - timedelta(minutes=10)
+    path, view = node.directory / "reviewed", View(node, "reviewed")
+    table = create(worker, path, payments(range(20), event_time=at))
+    view.add_source(str(path))
+    assert_status(node, view.name, rows=20)
+    view.add_source(str(path), rename={"amount": "fee", "items": "amount"}, delete_percent_max=20)
+    node.wait_for("covey source list", f"covey source reread {view.name}")
+    assert total(view, at) == 200
+    node.run(f"covey source reread {view.name}")
+    assert total(view, at) == sum(range(20))
+
+    table.delete([0, 1, 2, 3, 4])
+    node.wait_for(f"covey source show {view.name}", "would delete 5 of the 20 rows")
+    assert len(view.rows()) == 20
+    node.run(f"covey source approve {view.name}")
+    assert converge(lambda: len(view.rows()), 15) == 15
+
+
 def test_follow_mode_identifies_rows_by_the_join_key(node: Shell, worker: Worker) -> None:
     path, view = node.directory / "cards", View(node, "cards", event_key="card_id")
     table = create(worker, path, payments(range(4)))

@@ -78,11 +78,13 @@ def test_the_guide_serves_a_feature(shell: Shell, server: Postgres) -> None:
     (shell.directory / "drivers").symlink_to(library("postgresql").parents[1])
     for name, text in files(GUIDE).items():
         shell.write(name, text.replace("postgresql://db:5432/shop", server.address))
-    start, apply, status, read = commands(GUIDE)
+    start, apply, status, read, reread = commands(GUIDE)
     shell.run(start.replace("postgresql://db:5432/shop", server.address))
     shell.run(apply)
     shell.wait_for(read, "55.5")
     assert "running" in shell.run(status)
+    shell.run(reread)
+    assert "55.5" in shell.run(read)
 
 
 @BOTH_MODES

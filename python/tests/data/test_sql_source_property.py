@@ -1,5 +1,7 @@
 """A view equals its table after random transactions, some late, while nodes and the database are killed.
 
+Tables are also reloaded and swapped, declarations are edited, and the database is east or west of UTC.
+
 COVEY_SQL_SEQUENCES is the number of sequences, COVEY_SQL_SEED the seed of the first one, and COVEY_SQL_STEPS
 their length.
 """
@@ -9,12 +11,13 @@ from __future__ import annotations
 import os
 from contextlib import ExitStack
 from dataclasses import replace
+from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from random import Random
 
 import pyarrow as pa
 import pytest
-from support.databases.payments import Payments, Sqlite, node_options
+from support.databases.payments import START, Payments, Sqlite, node_options, wait_for
 from support.databases.postgres import Postgres, postgres
 from support.launcher import Cluster
 
@@ -22,6 +25,11 @@ SEQUENCES = int(os.environ.get("COVEY_SQL_SEQUENCES", "1"))
 SEED = int(os.environ.get("COVEY_SQL_SEED", "0"))
 STEPS = int(os.environ.get("COVEY_SQL_STEPS", "2"))
 CARDS, ROWS = 5, 60
+ZONES = ["America/Los_Angeles", "Asia/Tokyo", "Europe/Berlin", "UTC"]
+RELOADS = [
+    "TRUNCATE @; INSERT INTO @ TABLE copy",
+    "CREATE TABLE new (LIKE @ INCLUDING ALL); INSERT INTO new TABLE copy; DROP TABLE @; ALTER TABLE new RENAME TO @",
+]
 
 
 def transaction(random: Random, table: Payments, keys: list[int]) -> str:
@@ -60,6 +68,53 @@ def step(random: Random, cluster: Cluster, server: Postgres, tables: list[Paymen
     cluster.connect_to(cluster.nodes[0])
 
 
+def reload(random: Random, server: Postgres, table: Payments) -> None:
+    """Every state has the same rows, so the view must not lose one even briefly."""
+    table.wait_for_poll()
+    table.wait_for_poll()
+    deleted = table.status()["deleted"]
+    statements = f"CREATE TABLE copy AS TABLE @; {random.choice(RELOADS)}; DROP TABLE copy"
+    with server.transaction(statements.replace("@", table.name)):
+        wait_for(lambda: server.rows("SELECT 1 FROM pg_locks WHERE NOT granted"), bool)
+    table.wait_for_poll()
+    table.wait_for_poll()
+    status = table.status()
+    assert status["deleted"] == deleted
+    assert "a later one had" not in str(status["warnings"])
+
+
+def past_totals(table: Payments, at: datetime) -> list[float]:
+    cards = {"card_id": [f"c{it}" for it in range(CARDS)]}
+    found = table.cluster.client.features(table.name, cards, time=at, consistency="linearizable")
+    return [it or 0 for it in pa.table(found)[f"{table.name}__total"].to_pylist()]
+
+
+def load_in_two_declarations(random: Random, table: Payments) -> None:
+    """The first declaration lacks rows and has wrong amounts. After a reread, nothing shows that."""
+    query = f'SELECT id, card_id, event_time, 2 * amount AS amount, deleted, "{table.source.cursor or "version"}" FROM @'
+    table.apply(query=f"{query} WHERE id % 3 <> {random.randrange(3)}")
+    wait_for(table.status, lambda it: it["rows"])
+    table.apply(query="SELECT * FROM @")
+    table.cluster.client.reread_source(table.name)
+    rows = table.expected()
+    for end in random.sample(range(ROWS), 3):
+        known = [it for it in rows if 0 <= it[2] < end]
+        expected = [sum(it[3] for it in known if it[1] == f"c{card}") for card in range(CARDS)]
+        assert past_totals(table, START + timedelta(minutes=end)) == expected
+
+
+def edit_and_undo(table: Payments) -> None:
+    """Neither the present nor the past changes."""
+    times = [START + timedelta(minutes=ROWS), datetime.now(timezone.utc)]
+    before = [past_totals(table, it) for it in times]
+    table.apply(query="SELECT * FROM @ WHERE id % 4 <> 1")
+    wait_for(table.stored, lambda rows: all(it[0] % 4 != 1 for it in rows))
+    times.append(datetime.now(timezone.utc))
+    table.apply(query="SELECT * FROM @")
+    table.cluster.client.reread_source(table.name)
+    assert [past_totals(table, it) for it in times] == [*before, before[-1]]
+
+
 def check_windows(table: Payments) -> None:
     """The windows reach back a day, so they lack the rows that were moved to before the start."""
     cards, rows = [f"c{it}" for it in range(CARDS)], table.expected()
@@ -80,17 +135,27 @@ def test_rows_and_windows_equal_those_of_the_table(tmp_path: Path, seed: int) ->
         Cluster(tmp_path, *node_options(tmp_path, server), nodes=3, replication_factor=3) as cluster,
     ):
         cluster.wait_until_replicated()
+        zone = ZONES[seed % len(ZONES)]
+        server.execute(f"ALTER DATABASE postgres SET timezone = '{zone}'")
         tables = []
         for database in (server, Sqlite(tmp_path / "shop.db")):
-            for cursor in ("version", "Changed At", ""):
+            for cursor in ("version", "Changed At", "", *(["local"] if database is server else [])):
                 table = Payments(cluster, database)
-                table.source = replace(table.source, cursor=cursor)
+                if cursor == "local":
+                    table.execute("ALTER TABLE @ ADD local timestamp DEFAULT clock_timestamp()")
+                options = {"overlap": "1h"} if cursor else {"mode": "follow"}
+                table.source = replace(
+                    table.source, cursor=cursor, file_options={"timezone": zone}, **options
+                )
                 table.execute(transaction(random, table, list(range(1, ROWS, 2))))
-                table.apply(**({"overlap": "1h"} if cursor else {"mode": "follow"}))
+                load_in_two_declarations(random, table)
                 tables.append(table)
+        followed = [it for it in tables if not it.source.cursor]
         for number in range(STEPS):
             step(random, cluster, server, tables, ["nodes", "database", "nodes", "none"][number % 4])
             random.choice([it for it in tables if it.source.cursor]).settle()
             for table in tables:
                 table.converge()
                 check_windows(table)
+            reload(random, server, followed[0])
+            edit_and_undo(random.choice(followed))

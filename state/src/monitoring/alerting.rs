@@ -89,7 +89,7 @@ pub enum AlertSignal {
     /// The number of a view's stored dead letters.
     #[n(13)]
     DeadLetters,
-    /// A source that is stopped, lagging, or unable to read a file or partition.
+    /// A source that is stopped, lagging, unable to read a file or partition, or deleting most of its view.
     #[n(14)]
     Source,
     /// The age of a source's oldest unread item, in seconds.

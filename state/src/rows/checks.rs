@@ -31,6 +31,13 @@ pub fn row_error(schema: &InstalledView, now: Timestamp) -> impl Fn(&IncomingRow
     move |row: &IncomingRow| checker.check(row, false).err()
 }
 
+/// Whether a group would accept a value in the column at this stored position.
+pub fn accepts_value(stored: &FeatureView, position: usize, value: &Value) -> bool {
+    let column = &stored.columns[position];
+    let limits = Limits::of(stored, position, column, ClusterVersion::CURRENT);
+    check_value(column, value, limits).is_ok()
+}
+
 /// Checks rows of one command.
 pub struct RowChecker<'a> {
     schema: &'a InstalledView,

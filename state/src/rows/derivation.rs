@@ -152,6 +152,9 @@ pub enum StreamCommand {
     /// Data: like [`Self::Derive`], for several views at once. If one rejects its rows, none is changed. Since cluster version 5.
     #[n(10)]
     DeriveAll(#[n(0)] Vec<DerivedRows>),
+    /// Data: changes the past of events of a stream or another view. Returns the number of changed events. Since cluster version 5.
+    #[n(11)]
+    Backdate(#[n(0)] Box<crate::rows::backdate::Backdate>),
 }
 
 impl StreamCommand {

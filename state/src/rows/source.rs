@@ -2,6 +2,7 @@
 
 mod options;
 mod progress;
+mod review;
 
 use std::collections::BTreeMap;
 
@@ -17,6 +18,9 @@ pub use self::options::{
 pub use self::progress::{
     Advance, Counts, LANES_MAX, LISTED_ERRORS_MAX, Lag, LagUnit, LaneStatus, MARK_DATA_BYTES_MAX, MarkChange,
     MarkIssue, SKIP_REASONS_MAX, SourceStatus, WARNINGS_MAX,
+};
+pub use self::review::{
+    Decision, DeletionStage, MassDeletion, REDECLARATIONS_MAX, Reread, RereadScope, Review, ReviewChange,
 };
 
 /// Maximum number of marks updated per report.
@@ -176,6 +180,10 @@ pub enum SourceCommand {
     /// Since cluster version 3: advances some marks, independently of the others.
     #[n(3)]
     Advance(#[n(0)] String, #[n(1)] Box<Advance>),
+    /// Since cluster version 5: records a user's decision.
+    #[n(4)]
+    #[serde(skip)]
+    Decide(#[n(0)] String, #[n(1)] Decision),
 }
 
 impl Source {
@@ -183,7 +191,30 @@ impl Source {
     #[rustfmt::skip]
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self { name: _, view: _, from: _, rename: _, every_micros: _, skip_lost: _, options } = self;
-        needs([(Feature::Sources, true), (Feature::SourceOptions, !options.is_empty() || self.renames_metadata()), (Feature::SqlSources, options.sql.is_some())])
+        needs([(Feature::Sources, true), (Feature::SourceOptions, !options.is_empty() || self.renames_metadata()), (Feature::SqlSources, options.sql.is_some()),
+            (Feature::SourceReviews, options.delete_percent_max.is_some())])
+    }
+
+    /// Whether it compares its rows with those of the view: it reads a database, or follows a table.
+    pub fn compares_rows(&self) -> bool {
+        self.options.sql.is_some() || self.options.mode == Some(TableMode::Follow)
+    }
+
+    /// The fields that decide which rows and values it reads, by their names in YAML.
+    pub fn selection(&self) -> [(&'static str, String); 5] {
+        let options = &self.options;
+        let sql = options.sql.as_deref().cloned().unwrap_or_default();
+        let pairs = |map: &BTreeMap<String, String>| {
+            let pairs: Vec<String> = map.iter().map(|(key, value)| format!("{key}: {value}")).collect();
+            pairs.join(", ")
+        };
+        [
+            ("table", sql.table.unwrap_or_default()),
+            ("query", sql.query.unwrap_or_default()),
+            ("connection", options.connection.clone().unwrap_or_default()),
+            ("rename", pairs(&self.rename)),
+            ("file_options", pairs(&options.file_options)),
+        ]
     }
 
     /// Whether it reads a Kafka topic.
@@ -218,7 +249,9 @@ impl SourceCommand {
     pub const fn name(&self) -> &String {
         match self {
             Self::Put(source) => &source.name,
-            Self::Remove(name) | Self::Report(name, ..) | Self::Advance(name, _) => name,
+            Self::Remove(name) | Self::Report(name, ..) | Self::Advance(name, _) | Self::Decide(name, _) => {
+                name
+            }
         }
     }
 }

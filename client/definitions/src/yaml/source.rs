@@ -49,6 +49,7 @@ pub(super) struct SourceDefinition {
     cursor: Option<String>,
     overlap: Option<TimeSpan>,
     snapshot_every: Option<TimeSpan>,
+    delete_percent_max: Option<u32>,
 }
 
 /// A table in an Iceberg REST catalog.
@@ -97,6 +98,7 @@ impl TryFrom<SourceDefinition> for v1::Source {
             consumer_group: source.consumer_group,
             connection: source.connection,
             on_recreate: source.on_recreate,
+            delete_percent_max: source.delete_percent_max,
             sql: (sql != SqlOptions::default()).then(|| Box::new(sql)),
         };
         Ok(Self::from(Source {

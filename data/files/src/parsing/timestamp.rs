@@ -103,6 +103,11 @@ pub fn parse(text: &str) -> Result<Timestamp, String> {
     parse_with(text, &Conventions::ALONE)?.timestamp(None)
 }
 
+/// Whether a text is a time without a zone.
+pub fn is_local(text: &str) -> bool {
+    matches!(parse_with(text, &Conventions::ALONE), Ok(Time::Local(_)))
+}
+
 /// Parses a time by the conventions of its column.
 pub(crate) fn parse_with(text: &str, conventions: &Conventions) -> Result<Time, String> {
     let text = text.trim();

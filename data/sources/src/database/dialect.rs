@@ -5,8 +5,6 @@ use std::str::FromStr;
 
 use arrow_schema::DataType;
 
-use super::DatabaseName;
-
 /// A family of SQL syntax.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
@@ -30,16 +28,6 @@ pub struct TableName {
 }
 
 impl Dialect {
-    /// The dialect of a database.
-    pub fn of(database: &DatabaseName) -> Self {
-        match database.driver() {
-            "postgresql" => Self::Postgres,
-            "sqlite" => Self::Sqlite,
-            "bigquery" | "databricks" | "mysql" => Self::Backticks,
-            _ => Self::Standard,
-        }
-    }
-
     /// Quotes an identifier.
     pub fn quote(self, name: &str) -> String {
         match self {
@@ -80,6 +68,17 @@ impl Dialect {
     /// The PostgreSQL setting that holds a parameter.
     pub fn setting(position: usize) -> String {
         format!("covey.parameter_{position}")
+    }
+}
+
+impl TableName {
+    /// The name as a database stores it that folds names to upper case.
+    #[must_use]
+    pub fn to_uppercase(&self) -> Self {
+        Self {
+            schema: self.schema.as_deref().map(str::to_uppercase),
+            name: self.name.to_uppercase(),
+        }
     }
 }
 

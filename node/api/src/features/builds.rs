@@ -77,6 +77,7 @@ pub(super) async fn build(
         .await?
     };
     warnings.extend(unflushed);
+    warnings.extend(dataset::source_history::warnings(ctx, &manifest).await);
     warnings.extend(dataset::null_features::warnings(ctx, &manifest, &[]).await);
     let last = message(&id, manifest.rows, manifest.rows);
     // The build may have outlasted the request's deadline.

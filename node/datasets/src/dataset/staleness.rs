@@ -11,7 +11,7 @@ use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::{ClusterFeature, GroupId, Key, Timestamp, ViewId};
 use tokio::time::timeout;
 
-const REBUILD: &str = "rebuild it with `covey dataset rebuild` or `Client.rebuild_dataset`";
+pub(super) const REBUILD: &str = "rebuild it with `covey dataset rebuild` or `Client.rebuild_dataset`";
 
 /// The version that was built from `spec` with the current definitions.
 ///
@@ -119,7 +119,8 @@ pub async fn row_warnings(
             "view `{name}` has new or changed rows ({rows}) since {label} was built; {REBUILD}"
         ))
     });
-    Ok(warnings.collect())
+    let history = super::source_history::warnings(ctx, dataset).await;
+    Ok(warnings.chain(history).collect())
 }
 
 async fn count(

@@ -1,5 +1,6 @@
 //! Converts the columns of an output to the types of a database table.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
@@ -7,10 +8,17 @@ use arrow_array::{Array as _, ArrayRef, RecordBatch, StringArray};
 use arrow_cast::display::FormatOptions;
 use arrow_cast::{CastOptions, cast_with_options};
 use arrow_schema::{ArrowError, DataType, Field, Schema, SchemaRef, TimeUnit};
-use covey_sources::database::Dialect;
+use covey_sources::database::{Dialect, Driver, Ingestion, find_name};
 
 /// The column that names the run of each row.
 pub(super) const RUN_COLUMN: &str = "covey_run";
+
+/// The columns of a table that an export fills, in the table's order.
+pub(super) struct Mapping {
+    pub(super) schema: SchemaRef,
+    /// The position of each in the output; `None` for [`RUN_COLUMN`].
+    sources: Vec<Option<usize>>,
+}
 
 /// The columns of the table that is created for an output: its own in order, and then [`RUN_COLUMN`].
 pub(super) fn for_new_table(output: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
@@ -34,40 +42,86 @@ pub(super) fn for_new_table(output: &Schema, dialect: Dialect) -> Result<SchemaR
     Ok(Arc::new(Schema::new(fields)))
 }
 
-/// Adapts the result of [`for_new_table`] to an existing table, which may lack [`RUN_COLUMN`] and have other columns.
-pub(super) fn for_table(wanted: &Schema, table: &Schema, dialect: Dialect) -> Result<SchemaRef, String> {
-    let mut fields = Vec::new();
-    for field in wanted.fields() {
-        let name = field.name();
-        let own = field.data_type();
-        let is_named =
-            |other: &str| other == name || (dialect == Dialect::Sqlite && other.eq_ignore_ascii_case(name));
-        let data_type = match table.fields().iter().find(|it| is_named(it.name())) {
-            None if name == RUN_COLUMN => continue,
-            None => return Err(format!("it has no column `{name}`; add the column, or export to a new table")),
-            Some(column) if dialect == Dialect::Postgres => postgres_type(own, column).ok_or_else(|| {
-                format!("its column `{name}` has another type than the output; change it to `{}`, or export to a new table", postgres_name(own))
-            })?,
-            Some(_) => own.clone(),
-        };
-        fields.push(Field::new(name, data_type, true));
+impl Mapping {
+    /// Matches the result of [`for_new_table`] to an existing table by name. That may lack [`RUN_COLUMN`], and have other columns.
+    pub(super) fn new(wanted: &Schema, table: &Schema, driver: &Driver) -> Result<Self, String> {
+        let names = table.fields().iter().map(|it| it.name().as_str());
+        let mut columns = BTreeMap::new();
+        for (source, field) in wanted.fields().iter().enumerate() {
+            let name = field.name();
+            let is_run = name == RUN_COLUMN;
+            let position = match find_name(names.clone(), name) {
+                Some(position) => position,
+                None if is_run => continue,
+                None => {
+                    return Err(format!(
+                        "it has no column `{name}`; add the column, or export to a new table"
+                    ));
+                }
+            };
+            let column = table.field(position);
+            let sent = Field::new(column.name(), sent_type(field, column, driver)?, true);
+            if columns
+                .insert(position, (sent, (!is_run).then_some(source)))
+                .is_some()
+            {
+                return Err(format!(
+                    "two columns of the output match its column `{}`; export to a new table",
+                    column.name()
+                ));
+            }
+        }
+        let (fields, sources): (Vec<Field>, _) = columns.into_values().unzip();
+        Ok(Self {
+            schema: Arc::new(Schema::new(fields)),
+            sources,
+        })
     }
-    Ok(Arc::new(Schema::new(fields)))
+
+    /// The table's name for [`RUN_COLUMN`], if it has one.
+    pub(super) fn run_column(&self) -> Option<&str> {
+        let position = self.sources.iter().position(Option::is_none)?;
+        Some(self.schema.field(position).name())
+    }
+
+    /// Converts rows of the output. A value that does not fit is an error.
+    pub(super) fn convert(&self, rows: &RecordBatch, run: &str) -> Result<RecordBatch, String> {
+        let mut arrays: Vec<ArrayRef> = Vec::new();
+        for (source, field) in self.sources.iter().zip(self.schema.fields()) {
+            let Some(source) = source else {
+                arrays.push(Arc::new(StringArray::from(vec![run; rows.num_rows()])));
+                continue;
+            };
+            let converted = cast(rows.column(*source), field.data_type());
+            arrays.push(
+                converted
+                    .map_err(|error| format!("a value does not fit column `{}`: {error}", field.name()))?,
+            );
+        }
+        RecordBatch::try_new(self.schema.clone(), arrays).map_err(|error| error.to_string())
+    }
 }
 
-/// Converts rows to the result of [`for_table`]. A value that does not fit is an error.
-pub(super) fn convert(rows: &RecordBatch, columns: &SchemaRef, run: &str) -> Result<RecordBatch, String> {
-    let mut arrays: Vec<ArrayRef> = Vec::new();
-    for (array, field) in rows.columns().iter().zip(columns.fields()) {
-        let converted = cast(array, field.data_type());
-        arrays.push(
-            converted.map_err(|error| format!("a value does not fit column `{}`: {error}", field.name()))?,
-        );
+/// The type in which a column of the output is sent to one of the table.
+fn sent_type(field: &Field, column: &Field, driver: &Driver) -> Result<DataType, String> {
+    let own = field.data_type();
+    let stored = column.data_type();
+    match (driver.dialect, driver.ingestion) {
+        (Dialect::Postgres, _) => postgres_type(own, column).ok_or_else(|| {
+            let name = column.name();
+            let expected = postgres_name(own);
+            format!("its column `{name}` has another type than the output; change it to `{expected}`, or export to a new table")
+        }),
+        (_, Ingestion::Atomic | Ingestion::Unknown | Ingestion::Unsupported) => Ok(own.clone()),
+        // An `INSERT` would round a fraction, and convert a time in the zone of its session.
+        (_, Ingestion::Staged) => Ok(match (own, stored) {
+            (DataType::Timestamp(unit, _), DataType::Timestamp(_, zone)) => {
+                DataType::Timestamp(*unit, zone.as_ref().map(|_| "UTC".into()))
+            }
+            _ if own.is_numeric() && stored.is_integer() => DataType::Int64,
+            _ => own.clone(),
+        }),
     }
-    if arrays.len() < columns.fields().len() {
-        arrays.push(Arc::new(StringArray::from(vec![run; rows.num_rows()])));
-    }
-    RecordBatch::try_new(columns.clone(), arrays).map_err(|error| error.to_string())
 }
 
 fn stored_type(own: &DataType, dialect: Dialect) -> Option<DataType> {
@@ -151,7 +205,14 @@ fn cast(array: &ArrayRef, to: &DataType) -> Result<ArrayRef, ArrowError> {
         format_options,
     };
     let (Some(element), DataType::Utf8) = (element_type(array.data_type()), to) else {
-        return cast_with_options(array, to, &options);
+        let converted = cast_with_options(array, to, &options)?;
+        let may_round = to.is_integer() && !array.data_type().is_integer();
+        if may_round
+            && cast_with_options(&converted, array.data_type(), &options)?.to_data() != array.to_data()
+        {
+            return Err(ArrowError::CastError("it is not an integer".to_owned()));
+        }
+        return Ok(converted);
     };
     let lists = cast_with_options(array, &DataType::new_list(DataType::Utf8, true), &options)?;
     let texts = lists

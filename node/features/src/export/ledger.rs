@@ -4,16 +4,19 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{ArrayRef, RecordBatch, StringArray};
-use arrow_schema::{DataType, SchemaRef};
-use covey_sources::database::{DatabaseError, Dialect, ErrorKind, Session, TableName};
-
-use super::columns::RUN_COLUMN;
+use arrow_schema::{DataType, Schema, SchemaRef};
+use covey_sources::database::{
+    DatabaseError, Dialect, Driver, ErrorKind, Ingestion, Names, RowStream, Session, TableName,
+};
 
 pub(super) const LEDGER: &str = "covey_exports";
+/// The temporary table of a staged export.
+pub(super) const STAGE: &str = "covey_exports_stage";
 
 /// An open transaction. With PostgreSQL and SQLite, other exports to the table wait for it. Dropping it rolls back.
 pub(super) struct LockedTable {
     session: Box<dyn Session>,
+    driver: &'static Driver,
     dialect: Dialect,
     table: TableName,
 }
@@ -22,16 +25,24 @@ impl LockedTable {
     /// Creates the ledger if it is missing, and waits for the table.
     pub(super) async fn lock(
         session: Box<dyn Session>,
-        dialect: Dialect,
+        driver: &'static Driver,
         table: TableName,
     ) -> Result<Self, DatabaseError> {
+        let dialect = driver.dialect;
         let mut this = Self {
             session,
+            driver,
             dialect,
             table,
         };
         if dialect == Dialect::Postgres && this.table.schema.is_none() {
             this.table.schema = this.find_schema().await?;
+        }
+        if driver.names == Names::Upper && this.session.columns(&this.table).await?.is_none() {
+            let folded = this.table.to_uppercase();
+            if this.session.columns(&folded).await?.is_some() {
+                this.table = folded;
+            }
         }
         let ledger = this.ledger();
         let table = this.table.clone();
@@ -39,11 +50,11 @@ impl LockedTable {
         // IF NOT EXISTS would need the privilege to create tables.
         if this.session.columns(&ledger).await?.is_none() {
             let sql = format!(
-                "CREATE TABLE {} (table_name VARCHAR(63) NOT NULL, run VARCHAR(512) NOT NULL, row_count BIGINT NOT NULL, \
-                 PRIMARY KEY (table_name, run))",
-                dialect.table(&ledger)
+                "CREATE TABLE {} ({})",
+                dialect.table(&ledger),
+                driver.ledger_columns
             );
-            this.execute(&sql, &[]).await?;
+            this.session.define(&sql).await?;
         }
         this.session.commit().await?;
         this.wait_for(&table).await?;
@@ -57,7 +68,7 @@ impl LockedTable {
         }
         let ledger = self.dialect.table(&self.ledger());
         let key = self.key();
-        let sql = format!("DELETE FROM {ledger} WHERE table_name = {}", self.parameter(0));
+        let sql = format!("DELETE FROM {ledger} WHERE {}", self.is_own_entry());
         self.execute(&sql, &[&key]).await?;
         self.session.create(&self.table, columns).await?;
         let created = self.session.columns(&self.table).await?;
@@ -68,32 +79,68 @@ impl LockedTable {
         let ledger = self.dialect.table(&self.ledger());
         let key = self.key();
         let sql = format!(
-            "SELECT 1 FROM {ledger} WHERE table_name = {} AND run = {}",
-            self.parameter(0),
+            "SELECT 1 FROM {ledger} WHERE {} AND run = {}",
+            self.is_own_entry(),
             self.parameter(1)
         );
         Ok(self.select(&sql, &[&key, run]).await?.is_some())
     }
 
-    /// Deletes all rows. Their runs stay in the ledger, so a late retry cannot replace newer rows.
-    pub(super) async fn clear(&mut self) -> Result<(), DatabaseError> {
-        let sql = format!("DELETE FROM {} WHERE 1 = 1", self.dialect.table(&self.table));
-        self.execute(&sql, &[]).await
+    /// Whether rows must pass through a temporary table. PostgreSQL rejects bulk inserts under row-level security.
+    pub(super) async fn needs_stage(&mut self) -> Result<bool, DatabaseError> {
+        if self.dialect != Dialect::Postgres {
+            return Ok(self.driver.ingestion == Ingestion::Staged);
+        }
+        let sql = format!("SELECT 1 WHERE row_security_active({})", self.parameter(0));
+        let quoted = self.dialect.table(&self.table);
+        Ok(self.select(&sql, &[&quoted]).await?.is_some())
     }
 
-    /// Deletes the rows of an interrupted attempt, for drivers whose bulk inserts may commit on their own.
-    pub(super) async fn clear_unfinished(&mut self, run: &str) -> Result<(), DatabaseError> {
-        if matches!(self.dialect, Dialect::Postgres | Dialect::Sqlite) {
-            return Ok(());
-        }
+    /// Deletes all rows, and returns their number if the driver reports it. Their runs stay in the ledger, so a late retry cannot replace
+    /// newer rows.
+    pub(super) async fn clear(&mut self) -> Result<Option<u64>, DatabaseError> {
+        let sql = format!("DELETE FROM {} WHERE 1 = 1", self.dialect.table(&self.table));
+        let deleted = self.session.execute(&sql, Vec::new()).await?;
+        Ok(deleted.and_then(|rows| u64::try_from(rows).ok()))
+    }
+
+    /// Deletes the rows of an interrupted attempt, which have the run in `column`.
+    pub(super) async fn clear_unfinished(&mut self, column: &str, run: &str) -> Result<(), DatabaseError> {
         let table = self.dialect.table(&self.table);
-        let column = self.dialect.quote(RUN_COLUMN);
+        let column = self.dialect.quote(column);
         let sql = format!("DELETE FROM {table} WHERE {column} = {}", self.parameter(0));
         self.execute(&sql, &[run]).await
     }
 
-    pub(super) async fn append(&mut self, rows: RecordBatch) -> Result<(), DatabaseError> {
+    pub(super) async fn append(&mut self, rows: RowStream) -> Result<(), DatabaseError> {
         self.session.append(&self.table, rows).await
+    }
+
+    /// Writes rows to the temporary table. This may commit, so it must precede any change.
+    pub(super) async fn stage(&mut self, rows: RowStream) -> Result<(), DatabaseError> {
+        self.session.stage(&stage(), rows).await
+    }
+
+    /// Inserts the staged rows, which have these columns.
+    pub(super) async fn insert_staged(&mut self, columns: &Schema) -> Result<(), DatabaseError> {
+        let names: Vec<String> = columns
+            .fields()
+            .iter()
+            .map(|it| self.dialect.quote(it.name()))
+            .collect();
+        let names = names.join(", ");
+        let table = self.dialect.table(&self.table);
+        let stage = self.dialect.table(&stage());
+        self.execute(
+            &format!("INSERT INTO {table} ({names}) SELECT {names} FROM {stage}"),
+            &[],
+        )
+        .await?;
+        // A pooled connection outlives the session.
+        if self.driver.creates_in_transactions {
+            self.execute(&format!("DROP TABLE {stage}"), &[]).await?;
+        }
+        Ok(())
     }
 
     /// Adds the run to the ledger, and commits.
@@ -144,9 +191,18 @@ impl LockedTable {
         }
     }
 
-    /// The table's name in the ledger. SQLite ignores case.
+    /// The condition for the table's entries in the ledger, whose first parameter is [`Self::key`].
+    fn is_own_entry(&self) -> String {
+        let parameter = self.parameter(0);
+        match self.driver.names {
+            Names::Caseless => format!("lower(table_name) = lower({parameter})"),
+            Names::Exact | Names::Upper => format!("table_name = {parameter}"),
+        }
+    }
+
+    /// The table's name in the ledger.
     fn key(&self) -> String {
-        if self.dialect == Dialect::Sqlite {
+        if self.driver.names == Names::Caseless {
             self.table.name.to_ascii_lowercase()
         } else {
             self.table.name.clone()
@@ -169,6 +225,13 @@ impl LockedTable {
             found = Some(rows);
         }
         Ok(found)
+    }
+}
+
+fn stage() -> TableName {
+    TableName {
+        schema: None,
+        name: STAGE.to_owned(),
     }
 }
 

@@ -13,8 +13,8 @@ use parquet::file::reader::Length as _;
 
 /// The target size of a decoded batch.
 pub(super) const BATCH_BYTES: usize = 2 << 20;
-/// A batch is decoded, converted, encoded by the driver and buffered for sending.
-const BATCH_COPIES: u64 = 4;
+/// One batch is decoded and converted, one is queued, and one is held, encoded and buffered for sending by the driver.
+const BATCH_COPIES: u64 = 6;
 /// The size of a Parquet page. The reader holds one per column.
 const PAGE_BYTES: u64 = 1 << 20;
 /// The allowance for the run's name in each row.

@@ -11,19 +11,25 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_sources::Address;
-use covey_sources::database::{self, DatabaseError, DatabaseName, Dialect, Mode, SessionConfig, TableName};
+use covey_sources::database::{
+    self, DatabaseError, DatabaseName, Dialect, Driver, Ingestion, Mode, SessionConfig, TableName,
+};
 use covey_state::Command;
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::registry::output_files::{OutputId, Part};
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join};
 use tokio::sync::mpsc;
 
-use super::ledger::{LEDGER, LockedTable};
+use super::columns::{Mapping, RUN_COLUMN};
+use super::ledger::{LEDGER, LockedTable, STAGE};
 use super::rows::{BATCH_BYTES, Rows};
+use super::stream::{BatchStream, Sender};
 use super::{Export, Progress, columns};
 
 /// The time limit of a database call, which includes waiting for another export to the table.
 const CALL_TIMEOUT: Duration = Duration::from_secs(600);
+/// What each row of the output adds to that limit, because one call writes them all.
+const ROW_TIMEOUT_MILLIS: u64 = 1;
 /// PostgreSQL truncates longer names.
 const NAME_BYTES_MAX: usize = 63;
 
@@ -47,8 +53,8 @@ impl Export {
         Box::pin(async move {
             ctx.groups.require_inside(id.name())?;
             let name = allowed(ctx, location)?;
-            let dialect = Dialect::of(&name);
-            let table = table_name(&target.name, dialect)?;
+            let driver = Driver::of(&name);
+            let table = table_name(&target.name, driver)?;
             let connection = (!target.connection.is_empty()).then_some(target.connection.as_str());
             let login = ctx.config.database_login(&name, connection, project)?;
             let group = ctx.groups.group_of_name(id.name());
@@ -57,11 +63,12 @@ impl Export {
                 .in_group(group)
                 .open_lazy(std::slice::from_ref(&artifact))?;
             let rows = Rows::open(ctx, caller, file).await?;
-            let columns = columns::for_new_table(&rows.schema(), dialect).map_err(invalid)?;
+            let columns = columns::for_new_table(&rows.schema(), driver.dialect).map_err(invalid)?;
+            let row_count: u64 = parts.iter().map(|it| it.rows).sum();
             let config = SessionConfig {
                 login,
                 mode: Mode::Write,
-                timeout: CALL_TIMEOUT,
+                timeout: CALL_TIMEOUT + Duration::from_millis(row_count * ROW_TIMEOUT_MILLIS),
                 batch_bytes: BATCH_BYTES,
             };
             let session = database::open(config).await.map_err(failed)?;
@@ -78,7 +85,8 @@ impl Export {
             let (progress, receiver) = mpsc::channel(1);
             let writer = Writer {
                 run: run.into(),
-                dialect,
+                table: table.to_string(),
+                driver,
                 columns,
                 replace: target.replace,
                 parts,
@@ -86,7 +94,7 @@ impl Export {
             };
             tokio::spawn(async move {
                 let write = async {
-                    let table = LockedTable::lock(session, dialect, table).await.map_err(failed)?;
+                    let table = LockedTable::lock(session, driver, table).await.map_err(failed)?;
                     writer.write(table, rows).await
                 };
                 let last: Progress = tokio::select! {
@@ -104,7 +112,8 @@ impl Export {
 struct Writer {
     /// Identifies the output in the ledger and in each row.
     run: Arc<str>,
-    dialect: Dialect,
+    table: String,
+    driver: &'static Driver,
     /// The columns of a new table.
     columns: SchemaRef,
     replace: bool,
@@ -114,7 +123,7 @@ struct Writer {
 
 impl Writer {
     /// Returns the last progress message.
-    async fn write(&self, mut table: LockedTable, mut rows: Rows) -> Progress {
+    async fn write(&self, mut table: LockedTable, rows: Rows) -> Progress {
         let done = v1::ExportOutputProgress {
             complete: true,
             ..self.report(u64::MAX)
@@ -124,37 +133,91 @@ impl Writer {
             .await
             .map_err(failed)?;
         if table.has_run(&self.run).await.map_err(failed)? {
+            let skipped = format!(
+                "run `{}` was already exported to table `{}`, which may have changed since; to export it again, delete its row in `{LEDGER}`",
+                self.run, self.table
+            );
             return Ok(v1::ExportOutputProgress {
                 repeated: true,
+                rows_written: Some(0),
+                skipped,
                 ..done
             });
         }
-        let columns = columns::for_table(&self.columns, &existing, self.dialect).map_err(invalid)?;
-        if self.replace {
-            table.clear().await.map_err(failed)?;
-        } else {
-            table.clear_unfinished(&self.run).await.map_err(failed)?;
+        let mapping = Arc::new(Mapping::new(&self.columns, &existing, self.driver).map_err(invalid)?);
+        let (sender, stream) = BatchStream::new(mapping.schema.clone());
+        let store = self.store(&mut table, &mapping, stream);
+        let (rows_deleted, sent) = try_join(store, self.send(rows, &mapping, sender)).await?;
+        let written =
+            sent.ok_or_else(|| Failure::internal("exporting", "the driver did not read all rows"))?;
+        table.commit(&self.run, written).await.map_err(failed)?;
+        Ok(v1::ExportOutputProgress {
+            rows_written: Some(written),
+            rows_deleted,
+            ..done
+        })
+    }
+
+    /// Changes the table's rows, and returns the number of deleted ones if the driver reports it.
+    async fn store(
+        &self,
+        table: &mut LockedTable,
+        mapping: &Mapping,
+        rows: BatchStream,
+    ) -> Result<Option<u64>, Failure> {
+        if table.needs_stage().await.map_err(failed)? {
+            table.stage(Box::new(rows)).await.map_err(failed)?;
+            let deleted = self.clear(table, mapping).await?;
+            table.insert_staged(&mapping.schema).await.map_err(failed)?;
+            return Ok(deleted);
         }
-        let mut written = 0;
+        let deleted = self.clear(table, mapping).await?;
+        table.append(Box::new(rows)).await.map_err(failed)?;
+        Ok(deleted)
+    }
+
+    /// Deletes the rows that the run replaces, or those that an interrupted attempt may have left.
+    async fn clear(&self, table: &mut LockedTable, mapping: &Mapping) -> Result<Option<u64>, Failure> {
+        if self.replace {
+            return table.clear().await.map_err(failed);
+        }
+        if self.driver.ingestion == Ingestion::Unknown {
+            let column = mapping.run_column().ok_or_else(|| {
+                invalid(format!("it has no column `{RUN_COLUMN}`, without which this driver could write rows twice; add it as a string"))
+            })?;
+            table.clear_unfinished(column, &self.run).await.map_err(failed)?;
+        }
+        Ok(Some(0))
+    }
+
+    /// Sends all rows to the driver. Returns their number, or `None` if the driver has stopped reading.
+    async fn send(
+        &self,
+        mut rows: Rows,
+        mapping: &Arc<Mapping>,
+        sender: Sender,
+    ) -> Result<Option<u64>, Failure> {
+        let mut sent = 0;
         loop {
             // A caller that reads slowly misses progress messages instead of delaying the export.
-            let _ = self.progress.try_send(Ok(self.report(written)));
-            let columns = columns.clone();
+            let _ = self.progress.try_send(Ok(self.report(sent)));
+            let mapping = Arc::clone(mapping);
             let run = self.run.clone();
             let read = covey_runtime::blocking::spawn(move || {
-                let batch = rows.read()?.map(|batch| columns::convert(&batch, &columns, &run));
+                let batch = rows.read()?.map(|batch| mapping.convert(&batch, &run));
                 Ok::<_, Failure>((batch.transpose().map_err(invalid)?, rows))
             });
             let (batch, rest) = read
                 .await
                 .map_err(|error| Failure::internal("exporting", error))??;
-            let Some(batch) = batch else { break };
             rows = rest;
-            written += batch.num_rows() as u64;
-            table.append(batch).await.map_err(failed)?;
+            let count = batch.as_ref().map(|it| it.num_rows() as u64);
+            if sender.send(batch).await.is_err() {
+                return Ok(None);
+            }
+            let Some(count) = count else { return Ok(Some(sent)) };
+            sent += count;
         }
-        table.commit(&self.run, written).await.map_err(failed)?;
-        Ok(done)
     }
 
     fn report(&self, rows: u64) -> v1::ExportOutputProgress {
@@ -165,8 +228,7 @@ impl Writer {
         v1::ExportOutputProgress {
             parts_done: ends.take_while(|end| *end <= rows).count() as u64,
             parts_total: self.parts.len() as u64,
-            complete: false,
-            repeated: false,
+            ..Default::default()
         }
     }
 }
@@ -182,12 +244,30 @@ fn allowed(ctx: &Context, text: &str) -> Result<DatabaseName, Failure> {
     Ok(name)
 }
 
-fn table_name(text: &str, dialect: Dialect) -> Result<TableName, Failure> {
+/// Parses a table name, and checks that the driver can write to it.
+fn table_name(text: &str, driver: &Driver) -> Result<TableName, Failure> {
+    if driver.ingestion == Ingestion::Unsupported {
+        let reason = format!(
+            "driver `{}` has no transactions; export to a directory or bucket, and load the files",
+            driver.name
+        );
+        return Err(Failure::invalid("location", reason));
+    }
     let table: TableName = text.parse().map_err(invalid)?;
-    if table.name.eq_ignore_ascii_case(LEDGER) {
+    if let Some(name) = [LEDGER, STAGE]
+        .iter()
+        .find(|it| table.name.eq_ignore_ascii_case(it))
+    {
         return Err(invalid(format!(
-            "`{LEDGER}` is reserved for the list of exported runs"
+            "`{name}` is reserved for the exports themselves"
         )));
+    }
+    if !driver.honors_schemas && table.schema.is_some() {
+        let reason = format!(
+            "driver `{}` ignores the schema in `{table}`; select it in the connection, and use `{}`",
+            driver.name, table.name
+        );
+        return Err(invalid(reason));
     }
     if table
         .schema
@@ -197,7 +277,7 @@ fn table_name(text: &str, dialect: Dialect) -> Result<TableName, Failure> {
     {
         return Err(invalid(format!("a name may have at most {NAME_BYTES_MAX} bytes")));
     }
-    if dialect == Dialect::Sqlite && table.schema.is_some() {
+    if driver.dialect == Dialect::Sqlite && table.schema.is_some() {
         return Err(invalid(format!("SQLite has no schemas; use `{}`", table.name)));
     }
     Ok(table)

@@ -15,13 +15,15 @@ mod spool;
 mod statement;
 mod terminator;
 mod watermark;
+mod zone;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_features::push::CREATED_TIME;
 use covey_files::FileReadError;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_sources::database::{self, DatabaseLogin, DatabaseName, Dialect};
+use covey_sources::database::{self, DatabaseLogin, DatabaseName, Driver};
 use covey_state::Timestamp;
 use covey_state::access::project::project_of;
 use covey_state::row::DELETED;
@@ -33,8 +35,9 @@ use self::connection::Connection;
 use self::result::QueryResult;
 use self::watermark::Watermark;
 use super::files::cursor::Cursor;
+use super::files::follow::history::{self, Rereading};
 use super::files::follow::write::{REJECTED_LINES_MAX, retain_letters};
-use super::files::follow::{check_only_source, stored};
+use super::files::follow::{check_only_source, deletions, stored};
 use super::session::IngestSession;
 use super::{IngestError, files};
 
@@ -45,8 +48,9 @@ const UNIT: &str = "rows";
 /// The validated settings of a source.
 pub(super) struct Settings {
     login: DatabaseLogin,
-    /// The quoted table, or the query in parentheses.
-    relation: String,
+    driver: &'static Driver,
+    /// The quoted table, or the query in parentheses. A second one is tried if the first fails.
+    relations: Vec<String>,
     sql: SqlOptions,
 }
 
@@ -81,6 +85,9 @@ struct Checkpoint {
     is_loaded: bool,
     /// The created time of the last changes. It increases before a poll writes, which stops former readers.
     written_at: Timestamp,
+    /// The [`history::declaration`] of the last completed poll, or of a load.
+    #[serde(default)]
+    declaration: Option<String>,
 }
 
 /// One poll.
@@ -102,12 +109,18 @@ impl Settings {
         let sql = source.options.sql.as_deref().cloned().unwrap_or_default();
         let connection = source.options.connection.as_deref();
         let project = project_of(&source.view);
+        let driver = Driver::of(name);
         Ok(Self {
+            driver,
             login: context.config.database_login(name, connection, project)?,
-            relation: statement::relation(Dialect::of(name), &sql)
+            relations: statement::relations(driver, &sql)
                 .map_err(|reason| Failure::invalid("table", reason))?,
             sql,
         })
+    }
+
+    fn overlap_micros(&self) -> i64 {
+        self.sql.overlap_micros.unwrap_or(OVERLAP_DEFAULT_MICROS)
     }
 }
 
@@ -157,7 +170,27 @@ pub(super) async fn read(
         };
         is_complete = Box::pin(poll.run(&settings, state)).await?;
     }
-    Ok(())
+    deletions::withdraw(session).await?;
+    Box::pin(reread(session, &settings)).await
+}
+
+/// Rereads history, if a user has requested that.
+async fn reread(session: &IngestSession, settings: &Settings) -> Result<(), IngestError> {
+    let Some(mut rereading) = Rereading::begin(session).await? else {
+        return Ok(());
+    };
+    let mut result = QueryResult::describe(session, settings, None, session.context.clock.now()).await?;
+    result.start(None).await?;
+    while let Some((_, entries)) = result.next().await? {
+        rereading.entries.extend(entries).await?;
+    }
+    let has_created_times = result
+        .statement
+        .columns
+        .iter()
+        .any(|(name, _)| name == CREATED_TIME);
+    drop(result);
+    rereading.finish(has_created_times).await
 }
 
 impl Poll<'_> {
@@ -200,7 +233,7 @@ impl Poll<'_> {
         if self.is_snapshot {
             check_only_source(session).await?;
         }
-        let overlap = sql.overlap_micros.unwrap_or(OVERLAP_DEFAULT_MICROS);
+        let overlap = settings.overlap_micros();
         let is_skipping = self.checkpoint.watermark.is_skipping(started, overlap);
         let start = if self.is_snapshot {
             None
@@ -208,7 +241,10 @@ impl Poll<'_> {
             self.checkpoint.watermark.start(started, overlap)
         };
         let is_first = !self.checkpoint.is_loaded && self.checkpoint.written_at == Timestamp::default();
-        let is_load = is_first && stored::is_empty(session).await?;
+        let is_load = is_first && stored::count_rows(session, 1).await? == 0;
+        if is_load {
+            self.checkpoint.declaration = Some(history::declaration(session));
+        }
         result.start(start.as_ref()).await?;
         let counts = if is_load {
             self.load(&mut result).await?
@@ -230,6 +266,7 @@ impl Poll<'_> {
             self.checkpoint.snapshot_at = sql.snapshot_every_micros.map(|_| started);
         }
         self.checkpoint.settings = current;
+        self.checkpoint.declaration = Some(history::declaration(session));
         self.checkpoint.is_loaded |= counts.stored > 0;
         session.set_lag(0, LagUnit::Versions, None);
         self.store(counts).await?;

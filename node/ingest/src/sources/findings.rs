@@ -41,6 +41,7 @@ pub async fn findings(context: &Context, caller: &Caller) -> Vec<Finding> {
             &status::health(context, &record),
         ));
         findings.extend(of_warnings(&record));
+        findings.extend(super::review::findings(context, &record));
     }
     let letters = letters.unwrap_or_default();
     findings.extend(letters.iter().filter_map(|(view, counts)| of_view(view, counts)));

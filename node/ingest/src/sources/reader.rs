@@ -17,6 +17,7 @@ use futures::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 
+use super::files::follow::deletions;
 use super::session::IngestSession;
 use super::share::{Share, lane_count};
 use super::topic::TopicMemory;
@@ -39,6 +40,8 @@ struct Assignment {
     id: u64,
     share: Share,
     owner: Option<WorkOwner>,
+    /// See [`covey_state::rows::source::Review::decisions`].
+    decisions: u64,
 }
 
 /// What a reader keeps between polls.
@@ -162,6 +165,7 @@ fn assignments(
                 id,
                 share,
                 owner,
+                decisions: record.status.review.decisions,
             },
         ))
     };
@@ -175,7 +179,11 @@ fn assignments(
 /// Polls one source repeatedly, until its declaration changes.
 async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>) {
     let Assignment {
-        source, id, share, ..
+        source,
+        id,
+        share,
+        decisions,
+        ..
     } = assignment;
     let period = Duration::from_micros(source.every_micros.unsigned_abs());
     let mut state = ReaderState {
@@ -187,6 +195,8 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
         let started = Instant::now();
         let polled = match IngestSession::open(&context, &source.name, id, share.clone()).await {
             Ok(session) if session.record.source != source => return,
+            // The reader that replaces this one carries out a new decision, without being interrupted.
+            Ok(session) if session.record.status.review.decisions != decisions => return,
             Ok(session) => poll(&session, &mut state, started + period.min(TOPIC_POLL_MAX)).await,
             Err(failure) => {
                 state.topic.stop_writers();
@@ -200,13 +210,16 @@ async fn read(context: Context, assignment: Assignment, memory: Arc<TopicMemory>
             Ok(()) if source.is_topic() => started + TOPIC_POLL_MIN,
             Ok(()) => started + period,
             Err(error) if is_conflict(&error) => Instant::now() + POLL_INTERVAL,
+            Err(IngestError::Unconfirmed) => Instant::now() + deletions::pause(&source),
             Err(trouble) => {
                 tracing::warn!(source = source.name, %trouble, "cannot read the source; retrying");
                 let retry = Instant::now() + POLL_INTERVAL;
                 match &trouble {
                     IngestError::Cluster(failure) if is_short_lived(failure) => retry,
                     IngestError::Undone(_) => started + period.min(UNDONE_POLL_MAX),
-                    IngestError::Cluster(_) | IngestError::External(_) => retry.max(started + period),
+                    IngestError::Cluster(_) | IngestError::External(_) | IngestError::Unconfirmed => {
+                        retry.max(started + period)
+                    }
                 }
             }
         };
@@ -222,7 +235,7 @@ async fn poll(session: &IngestSession, state: &mut ReaderState, until: Instant) 
         session.confirm_lag();
     }
     let message = match &read {
-        Ok(()) => String::new(),
+        Ok(()) | Err(IngestError::Unconfirmed) => String::new(),
         Err(error) if is_conflict(error) => return read,
         Err(error) => error.to_string(),
     };

@@ -7,7 +7,7 @@ mod stream;
 mod warnings;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
@@ -22,8 +22,8 @@ use covey_sources::kafka::InferredUnits;
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::machine::output::CommandOutput;
 use covey_state::rows::source::{
-    Advance, Counts, IngestPosition, Lag, LagUnit, Mark, MarkChange, MarkIssue, SourceCommand, SourceRecord,
-    SourceReport,
+    Advance, Counts, IngestPosition, Lag, LagUnit, Mark, MarkChange, MarkIssue, Review, ReviewChange,
+    SourceCommand, SourceRecord, SourceReport,
 };
 use covey_state::topology::Cluster;
 use covey_state::{ClusterFeature, ClusterVersion, Command, Digest, Key, Rejection, Timestamp};
@@ -64,8 +64,8 @@ pub(super) struct IngestSession {
     health: Mutex<ReportState>,
     /// The source's revision, which reports must name before cluster version 3. It is locked during a report.
     revision: tokio::sync::Mutex<u64>,
-    /// Limits row warnings to the first affected batch, so that a stream does not flood the log.
-    warned: Once,
+    /// The source's review, as this reader last saw or changed it.
+    review: Mutex<Review>,
 }
 
 /// The reader's state, and what the log has of it.
@@ -137,7 +137,7 @@ impl IngestSession {
             version: catalog.version(),
             health: Mutex::new(health),
             revision: tokio::sync::Mutex::new(record.revision),
-            warned: Once::new(),
+            review: Mutex::new(record.status.review.clone()),
             warnings: Warnings::new(name),
             units: InferredUnits::new(record.status.units.clone()),
             context: context.clone(),
@@ -149,6 +149,29 @@ impl IngestSession {
     /// Whether marks keep their `data`, `issue` and `end`, and unreadable rows become dead letters. This needs cluster version 3.
     pub(super) fn has_details(&self) -> bool {
         self.version.supports(ClusterFeature::DeadLetterDetails)
+    }
+
+    /// Whether the source's status has a [`Review`]. This needs cluster version 5.
+    pub(super) fn has_reviews(&self) -> bool {
+        self.version.supports(ClusterFeature::SourceReviews)
+    }
+
+    pub(super) fn review(&self) -> Review {
+        self.review.lock().clone()
+    }
+
+    /// Changes the review. Fails with a conflict if a user or another reader has changed it since the poll began.
+    pub(super) async fn set_review(&self, to: Review) -> Result<(), Failure> {
+        let from = self.review();
+        if from == to {
+            return Ok(());
+        }
+        let change = Box::new(ReviewChange { from, to: to.clone() });
+        let error = self.health().error.clone();
+        self.send(BTreeMap::new(), Counts::default(), error, Some(change))
+            .await?;
+        *self.review.lock() = to;
+        Ok(())
     }
 
     /// Whether the source feeds a stream.
@@ -286,7 +309,7 @@ impl IngestSession {
         }
         counts.last_unapplied = truncate(&counts.last_unapplied);
         let error = self.health().error.clone();
-        self.send(marks, counts, error).await
+        self.send(marks, counts, error, None).await
     }
 
     /// Sets the lag for the next reports: the number of unread items, and the time of the oldest one if it is known.
@@ -324,10 +347,12 @@ impl IngestSession {
             let health = self.health();
             health.error != error || self.has_details() && health.is_due(self.context.clock.now())
         };
-        if !is_due && !self.warnings.has_resolved() {
+        let keeps_warnings = self.version.supports(ClusterFeature::ValueConversion);
+        let has_warnings = keeps_warnings && self.warnings.has_news(&self.record.status.warnings);
+        if !is_due && !has_warnings && !self.warnings.has_resolved() {
             return Ok(());
         }
-        self.send(BTreeMap::new(), Counts::default(), error).await
+        self.send(BTreeMap::new(), Counts::default(), error, None).await
     }
 
     /// Reports that the reader is alive, if that is due.
@@ -341,6 +366,7 @@ impl IngestSession {
         marks: BTreeMap<String, MarkChange>,
         counts: Counts,
         error: String,
+        review: Option<Box<ReviewChange>>,
     ) -> Result<(), Failure> {
         let (lag, unreadable) = {
             let mut health = self.health();
@@ -362,6 +388,7 @@ impl IngestSession {
                     Vec::new()
                 },
                 resolved: self.warnings.take_resolved(),
+                review,
                 units: if self.version.supports(ClusterFeature::ValueConversion) {
                     self.units.get()
                 } else {

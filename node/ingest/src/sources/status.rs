@@ -16,7 +16,9 @@ use covey_state::rows::dead_letter::LetterCounts;
 use covey_state::rows::source::{Counts, IngestPosition, Lag, Mark, MarkIssue, SourceRecord};
 use covey_state::{Key, Timestamp};
 
+use super::files::follow::deletions;
 use super::health::Health;
+use super::review::{history_warning, shown_deletion};
 use super::share::lane_count;
 use crate::dead_letters;
 
@@ -53,6 +55,8 @@ pub struct SourceMeasurement {
     pub failed_parts: u64,
     /// The number of files that are ignored.
     pub skipped_files: u64,
+    /// Describes a read that removes most of the view, while it waits and for a day after it.
+    pub mass_deletion: Option<String>,
 }
 
 /// All sources, in the order of their names.
@@ -89,6 +93,7 @@ pub async fn measure(context: &Context, caller: &Caller) -> Result<Measurements,
         SourceMeasurement {
             is_stopped: health.state() == v1::SourceState::Stopped,
             is_lagging: health.is_lagging(),
+            mass_deletion: shown_deletion(context, &record).map(deletions::describe),
             lag: health.lag,
             polled_at: record.status.polled_at,
             failed_parts: record.status.failed_marks,
@@ -155,8 +160,16 @@ fn listed(context: &Context, record: SourceRecord) -> Listed {
     let health = health(context, &record);
     let trouble = health.trouble(&record);
     let paused = paused_reason(super::check_owner(context, &record));
+    let deletion = shown_deletion(context, &record);
+    let mut warnings = record.status.warnings.clone();
+    warnings.extend(deletion.map(deletions::describe));
+    warnings.extend(history_warning(&record));
     let status = record.status;
     Listed {
+        mass_deletion: deletion.map(Into::into),
+        redeclared_at_micros: status.review.redeclared_at.first().map_or(0, |at| at.micros()),
+        rereading: status.review.requested.is_some(),
+        reread_events: status.review.reread.map_or(0, |it| it.events),
         owner: WorkOwner::label(record.owner.as_ref()),
         paused_reason: paused.unwrap_or_default(),
         source: Some(record.source.into()),
@@ -176,7 +189,7 @@ fn listed(context: &Context, record: SourceRecord) -> Listed {
         unapplied: status.counts.unapplied,
         failed_parts: status.failed_marks,
         skipped_files: status.skipped_marks,
-        warnings: status.warnings,
+        warnings,
     }
 }
 

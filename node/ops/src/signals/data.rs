@@ -90,7 +90,10 @@ pub(super) fn source_state(readings: &mut Readings, source: &SourceMeasurement) 
             flag(state == current),
         );
     }
-    (flag(current != "running"), format!("it is {current}"))
+    match &source.mass_deletion {
+        Some(description) => (1.0, description.clone()),
+        None => (flag(current != "running"), format!("it is {current}")),
+    }
 }
 
 pub(super) fn source_lag(readings: &mut Readings, source: &SourceMeasurement) -> (f64, String) {

@@ -299,6 +299,8 @@ class Source(Normalized):
     cursor: str = ""
     overlap: Duration | None = None
     snapshot_every: Duration | None = None
+    # Databases, and tables with `mode="follow"`.
+    delete_percent_max: int | None = None
 
     def wire(self) -> sources_pb2.Source:
         """Converts this definition to its protobuf message."""
@@ -332,6 +334,10 @@ class Source(Normalized):
             sql.snapshot_every_micros = duration_micros("snapshot_every", self.snapshot_every)
         if sql.ListFields():
             options.sql.CopyFrom(sql)
+        if (percent := self.delete_percent_max) is not None:
+            if isinstance(percent, bool) or not isinstance(percent, int) or not 0 <= percent <= 100:
+                raise InvalidError(f"`delete_percent_max` is {percent!r}", "pass an integer from 0 to 100")
+            options.delete_percent_max = percent
         if self.lag_max is not None:
             options.lag_max_micros = duration_micros("lag_max", self.lag_max)
             if not options.lag_max_micros:

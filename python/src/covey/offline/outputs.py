@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from ..calls.references import DatasetName, JobName
-from ..errors import PermissionDeniedError, StateError, UnavailableError
+from ..errors import PermissionDeniedError, StateError, UnavailableError, warn
+from ..presentation.records import Record
 from ..registry import artifacts
 from ..transport import api, effects
 from ..transport.connection import Connection
@@ -99,10 +100,13 @@ def export_dataset(
     table: str | None = None,
     connection: str | None = None,
     replace: bool = False,
-) -> Plan[None]:
+) -> Plan[Record]:
     """Has a node write a training set's part files and `_manifest.json` to a directory or bucket.
 
     With `table`, it writes the rows to a database instead, once however often it is called.
+
+    Returns `rows_written`, the `rows_deleted` by `replace`, and in `skipped` why nothing was written. A table
+    that has received the rows before also causes a warning, because it may no longer have them.
 
     Args:
         name: The training set name.
@@ -113,9 +117,10 @@ def export_dataset(
         replace: Whether to replace the table's rows instead of appending.
     """
     target = _table(table, connection, replace=replace)
-    yield from _export(
-        registry.ExportOutputRequest(dataset=name, version=version or 0, location=location, table=target)
+    request = registry.ExportOutputRequest(
+        dataset=name, version=version or 0, location=location, table=target
     )
+    return (yield from _export(request))
 
 
 def export_predictions(
@@ -125,7 +130,7 @@ def export_predictions(
     table: str | None = None,
     connection: str | None = None,
     replace: bool = False,
-) -> Plan[None]:
+) -> Plan[Record]:
     """Exports the result of a batch prediction like `export_dataset`.
 
     Args:
@@ -136,7 +141,7 @@ def export_predictions(
         replace: Whether to replace the table's rows instead of appending.
     """
     target = _table(table, connection, replace=replace)
-    yield from _export(registry.ExportOutputRequest(job=job, location=location, table=target))
+    return (yield from _export(registry.ExportOutputRequest(job=job, location=location, table=target)))
 
 
 def _table(name: str | None, connection: str | None, *, replace: bool) -> registry.ExportTable | None:
@@ -145,11 +150,21 @@ def _table(name: str | None, connection: str | None, *, replace: bool) -> regist
     return registry.ExportTable(name=name or "", connection=connection or "", replace=replace)
 
 
-def _export(request: registry.ExportOutputRequest) -> Plan[None]:
+def _export(request: registry.ExportOutputRequest) -> Plan[Record]:
     messages: list[registry.ExportOutputProgress] = []
     yield from effects.watch(api.EXPORT_OUTPUT, request, messages.append)
     if not any(message.complete for message in messages):
         raise UnavailableError(f"the export to `{request.location}` ended early", "repeat it")
+    last = messages[-1]
+    # A node of an earlier release reports no rows and no reason.
+    skipped = last.skipped or ("it was already exported to this table" if last.repeated else None)
+    if last.repeated:
+        warn(f"nothing was written: {skipped}")
+    return Record(
+        rows_written=last.rows_written if last.HasField("rows_written") else None,
+        rows_deleted=last.rows_deleted if last.HasField("rows_deleted") else None,
+        skipped=skipped,
+    )
 
 
 @dataclass(frozen=True)

@@ -82,6 +82,7 @@ APPLY_SOURCE = method("Sources/ApplySource", sources.Source)
 GET_SOURCE = method("Sources/GetSource", sources.GetSourceReply)
 LIST_SOURCES = method("Sources/ListSources", sources.ListSourcesReply)
 REMOVE_SOURCE = method("Sources/RemoveSource", sources.RemoveSourceReply)
+REVIEW_SOURCE = method("Sources/ReviewSource", sources.ReviewSourceReply)
 
 IMPORT_MODEL = method("Registry/ImportModel", registry.ModelVersion)
 GET_VERSION = method("Registry/GetVersion", registry.ModelVersion)

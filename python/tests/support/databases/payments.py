@@ -90,6 +90,10 @@ class Payments:
         service = covey.FeatureService(self.name, views=[self.name])
         launcher.eventually(lambda: self.cluster.client.apply(CARD, self.view, service, self.source))
 
+    def run(self, *words: str) -> str:
+        """Runs a command, and returns its notices and warnings."""
+        return launcher.run(*words, on=self.cluster.nodes[0].endpoint).stderr
+
     def remove(self) -> None:
         launcher.run("source", "remove", self.name, on=self.cluster.nodes[0].endpoint, code=None)
 

@@ -25,7 +25,7 @@ use covey_state::rows::read::event_of;
 use covey_state::topology::split::ShardState;
 use covey_state::value::Value;
 
-use super::events::{EventChanges, derived, rebuild, ties};
+use super::events::{EventChanges, backdate, derived, rebuild, ties};
 use super::write::{Derivation, Rows, Write};
 use super::{Batch, Schemas, ValidRow, check, last_copies, letters, load, packed, put_rows};
 use crate::catalog::newest_schema;
@@ -70,6 +70,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
         }
         StreamCommand::Expire(stream, events) => expire(draft, *stream, events)?,
         StreamCommand::Barrier => {}
+        StreamCommand::Backdate(command) => return backdate::backdate(draft, command),
         StreamCommand::RepairOrder(view, events) => return ties::repair(draft, *view, events),
         StreamCommand::Return(stream, copies) => last_copies::store(draft, *stream, copies)?,
         StreamCommand::Settle {

@@ -6,6 +6,7 @@
 //!
 //! A command loads all its events at once, applies its rows to them in memory, and then writes each key once.
 
+pub(super) mod backdate;
 pub(super) mod derived;
 mod kept;
 mod late_values;

@@ -4,6 +4,7 @@
 
 mod advance;
 mod options;
+mod review;
 
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
@@ -27,6 +28,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &SourceCommand) -> PlanResu
         SourceCommand::Remove(name) => remove(draft, name),
         SourceCommand::Report(name, revision, progress) => report(draft, name, *revision, progress),
         SourceCommand::Advance(name, progress) => advance::advance(draft, name, progress),
+        SourceCommand::Decide(name, decision) => review::decide(draft, name, *decision),
     }
 }
 
@@ -61,6 +63,7 @@ fn put(draft: &mut Draft<'_>, source: &Source) -> PlanResult {
         state.status.declared_index = index;
         state.status.declared_at = Some(draft.now);
         state.status.warnings.clear();
+        state.status.review.deletion = None;
     }
     draft.put(key, state);
     Ok(CommandOutput::Done)

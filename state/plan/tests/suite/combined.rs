@@ -99,11 +99,7 @@ fn contents(group: &TestGroup) -> Vec<String> {
 }
 
 fn records(group: &TestGroup) -> Vec<(Key, Record)> {
-    let entries = group
-        .map
-        .entries()
-        .into_iter()
-        .filter(|(key, _)| !is_envelope(key));
+    let entries = group.map.entries().filter(|(key, _)| !is_envelope(key));
     entries
         .map(|(key, record)| (key.clone(), record.clone()))
         .collect()

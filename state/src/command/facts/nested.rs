@@ -24,7 +24,7 @@ use crate::registry::output_files::OutputId;
 use crate::registry::tracking::{ExperimentChange, RunChange, TrackingCommand};
 use crate::registry::{ProtectionCommand, ProtectionStep};
 use crate::rows::derivation::StreamCommand;
-use crate::rows::source::SourceCommand;
+use crate::rows::source::{Decision, SourceCommand};
 use crate::rows::suppression::SuppressionCommand;
 use crate::serving::approval::{ApprovalCommand, DeploymentChange};
 use crate::serving::rollout::RolloutChange;
@@ -234,7 +234,15 @@ pub(super) fn source(command: &SourceCommand) -> Facts<'_> {
         SourceCommand::Put(source) => definitions::source(source),
         SourceCommand::Remove(name) => facts(Sources.since(), alter("remove source").on_part(Cluster, "source", name), Nothing),
         SourceCommand::Report(_, _, _) => facts(Sources.since(), INTERNAL, Nothing),
-        SourceCommand::Advance(_, it) => facts(needs([(SourceOptions, true), (InputLag, it.lag.is_lower_bound)]), INTERNAL, Nothing),
+        SourceCommand::Advance(_, it) => facts(needs([(SourceOptions, true), (InputLag, it.lag.is_lower_bound), (SourceReviews, it.review.is_some())]), INTERNAL, Nothing),
+        SourceCommand::Decide(name, decision) => {
+            let operation = match decision {
+                Decision::ApproveDeletion => "approve deletion",
+                Decision::Reread(_) => "reread source",
+                Decision::KeepHistory => "keep history",
+            };
+            facts(SourceReviews.since(), alter(operation).on_part(Cluster, "source", name), Nothing)
+        }
     }
 }
 
@@ -358,6 +366,7 @@ pub(super) fn stream(command: &StreamCommand) -> Facts<'_> {
         | StreamCommand::Advance(_, _, _) | StreamCommand::Expire(_, _) | StreamCommand::Barrier => StoredStreams.since(),
         StreamCommand::DeriveAll(_) => CombinedDerivations.since(),
         StreamCommand::Claim(_, _) => OutboxClaims.since(),
+        StreamCommand::Backdate(_) => SourceReviews.since(),
         StreamCommand::RepairOrder(_, _) => return facts(EventOrder.since(), alter("repair event order"), Nothing),
         StreamCommand::Return(_, _) | StreamCommand::Settle { stream: _, history: _, events: _ } => StreamRecovery.since(),
     };

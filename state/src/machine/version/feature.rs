@@ -219,5 +219,7 @@ features! {
         ColumnarSources,
         /// A deployment's limit on the lag of sources and streams, and readers that report an incomplete lag as such.
         InputLag,
+        /// Confirmed and approved deletions by sources, and rereads of history.
+        SourceReviews,
     }
 }

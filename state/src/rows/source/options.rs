@@ -47,6 +47,10 @@ pub struct SourceOptions {
     #[n(11)]
     #[serde(skip)]
     pub sql: Option<Box<SqlOptions>>,
+    /// Databases and followed tables: the percentage of the view that one read may delete without an approval, since cluster version 5.
+    #[n(12)]
+    #[serde(skip)]
+    pub delete_percent_max: Option<u32>,
 }
 
 /// The rows of a database that a source reads.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
-use super::Mark;
+use super::{Mark, Review, ReviewChange};
 use crate::id::Timestamp;
 
 /// Maximum number of lanes. A topic's partitions are divided among lanes, and each lane is read by one node.
@@ -140,6 +140,11 @@ pub struct SourceStatus {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub units: BTreeMap<String, String>,
+    /// Mass deletions and changed declarations, since cluster version 5.
+    #[n(10)]
+    #[cbor(skip_if = "Review::is_empty")]
+    #[serde(skip)]
+    pub review: Review,
 }
 
 /// A compare-and-set on one mark.
@@ -195,6 +200,10 @@ pub struct Advance {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub resolved: Vec<String>,
+    /// A change of [`SourceStatus::review`], since cluster version 5.
+    #[n(11)]
+    #[serde(skip)]
+    pub review: Option<Box<ReviewChange>>,
 }
 
 impl Counts {

@@ -12,8 +12,8 @@ use super::{Poll, UNIT};
 use crate::sources::files::follow::compare::{COMPARING, LOOKUP_BYTES_MAX, decide};
 use crate::sources::files::follow::decide::{Decider, Scope, Write};
 use crate::sources::files::follow::entry::RowShape;
-use crate::sources::files::follow::stored;
 use crate::sources::files::follow::write::{NewRows, Rejected, Timing, Writer, take_writes};
+use crate::sources::files::follow::{deletions, history, stored};
 use crate::sources::files::run_file::RunDirectory;
 use crate::sources::files::sorter::{SORTER_BYTES, Sorted, Sorter};
 use crate::sources::{IngestError, READER};
@@ -58,10 +58,19 @@ impl Poll<'_> {
         if decider.summary.duplicates > 0 {
             session.warnings.add(DUPLICATES);
         }
+        deletions::check(session, decider.summary.removed()).await?;
         let mut counts = decider
             .summary
             .counts(Scope::Everything, self.checkpoint.is_loaded);
-        self.write(shape, spool, writes, &mut counts).await?;
+        let is_loaded = self.checkpoint.is_loaded;
+        let is_announced = history::is_new(session, self.checkpoint.declaration.as_deref(), is_loaded);
+        if is_announced {
+            self.checkpoint.declaration = Some(history::MIXED.to_owned());
+            self.announce().await?;
+            history::record(session, &decider.summary, is_loaded, self.checkpoint.written_at).await?;
+        }
+        self.write(shape, spool, writes, &mut counts, is_announced)
+            .await?;
         // Nothing shows whether an earlier poll has skipped the same rows.
         if self.checkpoint.is_loaded || !self.checkpoint.settings.is_empty() {
             counts.skipped.clear();
@@ -76,8 +85,8 @@ impl Poll<'_> {
         mut spool: Spool,
         mut writes: Sorted<Write>,
         counts: &mut Counts,
+        mut is_announced: bool,
     ) -> Result<(), IngestError> {
-        let mut is_announced = false;
         while writes.peek().await?.is_some_and(|write| write.place.0 == 0)
             && let Some(batch) = spool.pop().await?
         {

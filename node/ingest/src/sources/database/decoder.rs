@@ -43,7 +43,7 @@ impl Decoder {
             }
         }
         Ok(Self {
-            dialect: statement.dialect,
+            dialect: statement.driver.dialect,
             columns: statement
                 .columns
                 .iter()
@@ -53,8 +53,12 @@ impl Decoder {
         })
     }
 
-    /// The view's columns, for rows that begin at this position of the result.
-    pub(super) fn rows(&self, records: &RecordBatch, first: u64) -> Result<Batch, FileReadError> {
+    /// The view's columns, for rows that begin at this position of the result, and the warnings about their values.
+    pub(super) fn rows(
+        &self,
+        records: &RecordBatch,
+        first: u64,
+    ) -> Result<(Batch, Vec<String>), FileReadError> {
         let mut converter = self.converter.clone();
         let mut batch = Batch::default();
         let positions = first..first + records.num_rows() as u64;
@@ -91,7 +95,7 @@ impl Decoder {
             batch.names.push(name.clone());
             batch.columns.push(values);
         }
-        Ok(batch)
+        Ok((batch, converter.notes()))
     }
 
     /// The cursor values as the database compares them; none if there is no cursor.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arrow_array::RecordBatch;
+use arrow_schema::DataType as ArrowType;
 use covey_files::{Batch, FileReadError};
 use covey_runtime::memory::{Lease, LeaseOwner, Purpose};
 use covey_sources::database::{DatabaseError, ErrorKind, Mode, SessionConfig};
@@ -17,6 +18,7 @@ use super::connection::Connection;
 use super::decoder::{Decoder, own_values};
 use super::statement::Statement;
 use super::watermark::{CursorValues, Position};
+use super::zone::{self, Offsets};
 use crate::sources::files::follow::entry::{Entry, RowShape, Side};
 use crate::sources::session::{HEARTBEAT_INTERVAL, IngestSession};
 use crate::sources::{IngestError, READER};
@@ -67,12 +69,12 @@ impl<'a> QueryResult<'a> {
         let connection = wait(
             session,
             started,
-            Connection::open(idle, config, &settings.relation),
+            Connection::open(idle, config, &settings.relations),
         )
         .await?;
         let selection = session.columns();
         let roles = session.roles.as_ref();
-        let statement = Statement::new(settings, &connection.schema, &session.view, roles, &selection)?;
+        let statement = Statement::new(settings, &connection, &session.view, roles, &selection)?;
         for name in &statement.lacking {
             let warning = format!(
                 "the result has no column `{name}`, so the source leaves it unchanged, and null in new events"
@@ -84,16 +86,34 @@ impl<'a> QueryResult<'a> {
             &selection.types,
             &session.record.source.options.file_options,
         )?;
+        let options = crate::sources::file_options(&session.record.source)?;
+        if connection.offsets != Offsets::default()
+            && let Some(warning) = zone::warning(&statement, &selection.types, &options)
+        {
+            session.warnings.add(&warning);
+        }
+        let cursor_options = zone::options_of(&options, statement.cursor_column());
+        let seen = CursorValues {
+            started,
+            offsets: Offsets::of_cursor(
+                cursor_options,
+                connection.offsets,
+                started,
+                settings.overlap_micros(),
+            ),
+            is_local: statement.cursor().is_some_and(zone::is_local),
+            has_dates: statement
+                .cursor()
+                .is_some_and(|it| *it.data_type() == ArrowType::Date32),
+            ..CursorValues::default()
+        };
         Ok(Self {
             session,
             connection: Some(connection),
             idle: None,
             statement,
             shape: Arc::new(RowShape::new(session, started)),
-            seen: CursorValues {
-                started,
-                ..CursorValues::default()
-            },
+            seen,
             decoder: Arc::new(decoder),
             parts: Vec::new(),
             rows_read: 0,
@@ -130,12 +150,16 @@ impl<'a> QueryResult<'a> {
         let decoder = Arc::clone(&self.decoder);
         let shape = Arc::clone(&self.shape);
         let derived = self.session.derived_columns();
+        let warnings = self.session.warnings.clone();
         let first = self.rows_read;
         let now = self.seen.started;
         let horizon = acceptance_horizon(self.session, now);
         self.rows_read += records.num_rows() as u64;
         let decoded = self.session.context.compute.run(move || {
-            let mut batch = decoder.rows(&records, first)?;
+            let (mut batch, notes) = decoder.rows(&records, first)?;
+            for note in &notes {
+                warnings.add(note);
+            }
             derived.complete(&mut batch.names, &mut batch.columns);
             let entries = shape.entries(&batch, Side::Added, 0);
             for (location, entry) in batch.locations.iter_mut().zip(&entries) {

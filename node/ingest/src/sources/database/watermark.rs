@@ -5,10 +5,15 @@
 
 use std::mem::discriminant;
 
-use covey_files::{FileReadError, parse_timestamp};
+use covey_files::{FileReadError, format_timestamp, is_local_time, parse_timestamp};
+use covey_state::time_span::HOUR;
 use covey_state::{Timestamp, Value};
 use serde::{Deserialize, Serialize};
 
+use super::zone::Offsets;
+
+/// How long a date is assigned, in microseconds. A day can have 25 hours.
+const DATE_MICROS: i64 = 25 * HOUR;
 /// A result with more rows is read again once, at the end of its overlap, instead of at every poll.
 const REREAD_ROWS_MAX: u64 = 100_000;
 /// The length of `YYYY-MM-DD`.
@@ -47,7 +52,13 @@ pub(super) struct CursorValues {
     pub(super) has_regressed: bool,
     pub(super) rows: u64,
     pub(super) has_nulls: bool,
+    /// The latest time among the values, in the zone that makes it earliest.
     pub(super) latest_time: Option<Timestamp>,
+    /// The zone of the values that have none.
+    pub(super) offsets: Offsets,
+    /// Whether typed timestamps have no zone. A string shows that itself.
+    pub(super) is_local: bool,
+    pub(super) has_dates: bool,
 }
 
 impl Watermark {
@@ -83,20 +94,26 @@ impl Watermark {
         let due = self
             .pending
             .take_if(|(at, _)| at.plus_micros(overlap_micros) <= seen.started);
-        self.skip_to = if due.is_none() && seen.rows > REREAD_ROWS_MAX {
+        let resolution = if seen.has_dates { DATE_MICROS } else { 0 };
+        self.skip_to = if due.is_none() && seen.rows > REREAD_ROWS_MAX && !seen.has_dates {
             largest.clone()
         } else {
             None
         };
         // A timestamp itself shows that an overlap has passed since older ones.
+        let before =
+            |at: Timestamp| Some(at.plus_micros(-overlap_micros - resolution)).filter(|it| it.micros() > 0);
         let older = match &largest {
-            Some(Position::Time(at)) => Some(at.plus_micros(-overlap_micros)),
+            Some(Position::Time(at)) => before(*at).map(Position::Time),
+            Some(Position::Text(date)) if seen.has_dates => {
+                let at = parse_timestamp(date).ok().and_then(before);
+                at.map(|at| Position::Text(format_timestamp(at.micros())[..DATE_BYTES].to_owned()))
+            }
             _ => None,
         };
-        let older = older.filter(|at| at.micros() > 0).map(Position::Time);
         self.settled = self.settled.take().max(due.map(|(_, value)| value)).max(older);
         if self.pending.is_none() && largest > self.settled {
-            self.pending = largest.map(|value| (seen.finished, value));
+            self.pending = largest.map(|value| (seen.finished.plus_micros(resolution), value));
         }
     }
 }
@@ -110,6 +127,11 @@ impl CursorValues {
             )
         };
         self.rows += 1;
+        let mut is_local = self.is_local;
+        if let Value::String(text) = &value {
+            is_local = self.offsets != Offsets::default() && is_local_time(text);
+            self.has_dates |= text.len() == DATE_BYTES;
+        }
         let (time, position) = match value {
             Value::Null => {
                 self.has_nulls = true;
@@ -131,8 +153,9 @@ impl CursorValues {
         if known.is_some_and(|it| discriminant(it) != discriminant(&position)) {
             return Err(invalid());
         }
-        self.latest_time = self.latest_time.max(time);
-        if time.is_none_or(|at| at <= self.started) {
+        let offsets = if is_local { self.offsets } else { Offsets::default() };
+        self.latest_time = self.latest_time.max(time.map(|at| at.plus_micros(-offsets.max)));
+        if time.is_none_or(|at| at.plus_micros(-offsets.min) <= self.started) {
             self.largest = self.largest.take().max(Some(position));
         }
         Ok(())

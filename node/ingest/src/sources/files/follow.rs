@@ -7,7 +7,9 @@
 
 pub(in crate::sources) mod compare;
 pub(in crate::sources) mod decide;
+pub(in crate::sources) mod deletions;
 pub(in crate::sources) mod entry;
+pub(in crate::sources) mod history;
 pub(in crate::sources) mod stored;
 pub(in crate::sources) mod write;
 
@@ -15,6 +17,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_features::push::CREATED_TIME;
 use covey_files::FileReadError;
 use covey_runtime::caller::Caller;
 use covey_runtime::error::Failure;
@@ -26,6 +29,7 @@ use tokio::time::Instant;
 
 use self::compare::Comparison;
 use self::decide::{Scope, Summary};
+use self::history::Rereading;
 use self::write::{NewRows, Rejected, Timing};
 use super::cursor::Cursor;
 use super::{NetChange, no_table_error, reserve_commits, settings};
@@ -58,6 +62,9 @@ struct Checkpoint {
     written_at: Timestamp,
     /// Counts the attempts to write, so that each one invalidates the cursor of earlier ones.
     attempts: u64,
+    /// The [`history::declaration`] of the last completed pass.
+    #[serde(default)]
+    declaration: Option<String>,
 }
 
 /// A move to one snapshot.
@@ -139,9 +146,31 @@ impl Follower<'_> {
                 self.advance(snapshot.as_ref(), since).await?;
             }
         }
+        deletions::withdraw(self.session).await?;
+        self.reread().await?;
         *behind_since = None;
         self.session.set_lag(0, LagUnit::Versions, None);
         Ok(())
+    }
+
+    /// Rereads history, if a user has requested that.
+    async fn reread(&self) -> Result<(), IngestError> {
+        let Some(mut rereading) = Rereading::begin(self.session).await? else {
+            return Ok(());
+        };
+        let snapshot = self.table.latest().await?;
+        let snapshot = snapshot.ok_or_else(|| no_table_error(self.session, "restore the table"))?;
+        compare::add_rows(self.session, snapshot.as_ref(), &mut rereading).await?;
+        let renamed = &self.session.record.source.rename;
+        let is_created_time = |name: &String| {
+            renamed
+                .get(name)
+                .unwrap_or(name)
+                .eq_ignore_ascii_case(CREATED_TIME)
+        };
+        rereading
+            .finish(snapshot.columns().iter().any(is_created_time))
+            .await
     }
 
     /// Completes an interrupted pass. Returns `false` if its inputs are gone.
@@ -202,9 +231,15 @@ impl Follower<'_> {
         } else {
             self.compare_everything(snapshot).await?
         };
+        deletions::check(self.session, comparison.summary.removed()).await?;
         let pass = pass(scope, comparison.summary.clone());
         let earliest = self.checkpoint.written_at.plus_micros(1);
         self.checkpoint.written_at = self.session.context.clock.now().max(earliest);
+        let is_loaded = self.checkpoint.is_loaded;
+        if history::is_new(self.session, self.checkpoint.declaration.as_deref(), is_loaded) {
+            self.checkpoint.declaration = Some(history::MIXED.to_owned());
+            history::record(self.session, &pass.summary, is_loaded, self.checkpoint.written_at).await?;
+        }
         let new_rows = self.new_rows(scope, known);
         self.write(pass, comparison, new_rows).await
     }
@@ -309,6 +344,7 @@ impl Follower<'_> {
 
     async fn complete(&mut self, pass: Pass, counts: Counts) -> Result<(), Failure> {
         self.checkpoint.is_loaded |= pass.summary.has_rows();
+        self.checkpoint.declaration = Some(history::declaration(self.session));
         self.checkpoint.applied = Some(pass);
         self.checkpoint.pending = None;
         self.store(counts).await

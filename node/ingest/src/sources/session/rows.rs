@@ -255,9 +255,8 @@ impl IngestSession {
 
     /// Adds the response of one view.
     fn count(&self, summary: &PushSummary, mut sent: SentRows, written: &mut Written) {
-        if let Some(warning) = summary.warnings.keys().next() {
-            self.warned
-                .call_once(|| tracing::warn!(view = %self.record.source.view, "{warning}"));
+        for warning in summary.warnings.keys() {
+            self.warnings.add(warning);
         }
         for (row, _) in &summary.rejected {
             sent.deletions.remove(row);

@@ -47,6 +47,11 @@ impl Warnings {
         }
     }
 
+    /// Whether a warning since the previous report is not among the `known` ones.
+    pub(super) fn has_news(&self, known: &[String]) -> bool {
+        self.state().unreported.iter().any(|it| !known.contains(it))
+    }
+
     /// Takes the warnings since the previous report.
     pub(super) fn take(&self) -> Vec<String> {
         std::mem::take(&mut self.state().unreported)

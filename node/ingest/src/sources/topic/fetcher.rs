@@ -505,7 +505,7 @@ impl From<IngestError> for Stop {
     fn from(error: IngestError) -> Self {
         match error {
             IngestError::External(error) | IngestError::Undone(error) => error.into(),
-            cluster @ IngestError::Cluster(_) => {
+            cluster @ (IngestError::Cluster(_) | IngestError::Unconfirmed) => {
                 FileReadError::new(cluster.to_string(), "reading resumes automatically").into()
             }
         }

@@ -47,7 +47,8 @@ impl RunExecutor {
         };
         let (dataset, warnings) = self.build_set(pipeline, &access, caller, spec, revision).await?;
         // No client waits for a pipeline run, so its warnings go only to the log.
-        for warning in warnings.into_iter().chain(unflushed) {
+        let history = covey_datasets::dataset::source_history::warnings(&self.context, &dataset).await;
+        for warning in warnings.into_iter().chain(unflushed).chain(history) {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
         }
         covey_datasets::dataset::null_features::warnings(&self.context, &dataset, &current.exclude).await;

@@ -161,5 +161,10 @@ WRITES = [
     Request("Definitions/DeleteDataset", lambda t: {"name": t["dataset"]}, fails=_IN_USE),
     Request("Definitions/DeleteModel", lambda t: {"name": t["live"]}, fails=_IN_USE),
     Request("Sources/ApplySource", lambda t: _source(t, t.home.name("applied"))),
+    Request(
+        "Sources/ReviewSource",
+        lambda t: {"name": t["source"], "decision": "DECISION_REREAD"},
+        fails="the source only appends files",
+    ),
     Request("Sources/RemoveSource", lambda t: {"name": t.spare("Sources/ApplySource", _source)}),
 ]

@@ -161,6 +161,8 @@ def transfer(a: Actor) -> None:
 
 def delete(a: Actor) -> None:
     a.call("Alerting/RemoveAlertRule", MANAGERS, name=a["rule"])
+    # It only appends files, so no role succeeds.
+    a.call("Sources/ReviewSource", (), name=a["source"], decision="DECISION_REREAD")
     a.call("Sources/RemoveSource", ENGINEERS, name=a["source"])
     a.call("Monitoring/RemoveMonitor", ENGINEERS, deployment=a["live"], name=a["live"])
     a.call("Monitoring/RemovePipeline", ENGINEERS, name=a["forecasts"])

@@ -115,23 +115,28 @@ impl EventUpdate {
         let mut is_changed = false;
         let times: Vec<Timestamp> = std::iter::once(from).chain(later).collect();
         for at in times {
-            let Some(visible) = self.row_at(at) else {
-                continue;
-            };
-            let row = Row {
-                event_time: visible.event_time,
-                created_time: at,
-                ..origin.clone()
-            };
-            self.drop_hidden_version();
-            self.event.insert(EventVersion {
-                row: row.version(),
-                deleted: true,
-            });
-            self.new.push(row);
-            is_changed = true;
+            is_changed |= self.delete_at(origin, at);
         }
         is_changed
+    }
+
+    /// Hides the event from a created time until its next version. Returns whether it was visible then.
+    pub(super) fn delete_at(&mut self, origin: &Row, at: Timestamp) -> bool {
+        let Some(visible) = self.row_at(at) else {
+            return false;
+        };
+        let row = Row {
+            event_time: visible.event_time,
+            created_time: at,
+            ..origin.clone()
+        };
+        self.drop_hidden_version();
+        self.event.insert(EventVersion {
+            row: row.version(),
+            deleted: true,
+        });
+        self.new.push(row);
+        true
     }
 
     /// Shows a deleted event again from the created time of its `first` row. Later versions with its event time stay in effect.
@@ -183,7 +188,7 @@ impl EventUpdate {
     }
 
     /// Adds a filled version, or replaces the one that the same row has added for its created time.
-    fn put_version(&mut self, row: Row) {
+    pub(super) fn put_version(&mut self, row: Row) {
         if let Some(own) = self.new.iter_mut().find(|it| it.version() == row.version()) {
             *own = row;
             return;

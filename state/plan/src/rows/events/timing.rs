@@ -137,7 +137,7 @@ pub(super) fn stated_time(row: &Row, known: Known) -> Option<Timestamp> {
     }
 }
 
-fn time_in(row: &Row, position: usize) -> Option<Timestamp> {
+pub(super) fn time_in(row: &Row, position: usize) -> Option<Timestamp> {
     match row.value(position) {
         Value::Timestamp(at) => Some(*at),
         _ => None,

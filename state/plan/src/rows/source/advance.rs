@@ -36,6 +36,18 @@ pub(super) fn advance(draft: &mut Draft<'_>, name: &str, progress: &Advance) -> 
             None => draft.delete(key),
         }
     }
+    if let Some(change) = &progress.review {
+        if change.from != record.status.review {
+            return Err(conflict(
+                "review of source",
+                name,
+                "the one that this reader saw",
+                "another",
+            )
+            .into());
+        }
+        record.status.review.clone_from(&change.to);
+    }
     let counts = &progress.counts;
     // A reader that still reports by revision must notice these marks.
     record.revision = draft.position.index;

@@ -23,6 +23,14 @@ pub(super) fn check(source: &Source, version: ClusterVersion) -> Result<(), Reje
             format!("{micros} microseconds is less than a second")
         })?;
     }
+    if let Some(percent) = options.delete_percent_max {
+        ensure(percent <= 100, "delete_percent_max", || {
+            format!("{percent} is not from 0 to 100")
+        })?;
+        ensure(source.compares_rows(), "delete_percent_max", || {
+            "it applies only to databases, and to tables with `mode: follow`".to_owned()
+        })?;
+    }
     check_limit(options.file_options.len(), FILE_OPTIONS_MAX, "file options")?;
     for (name, value) in &options.file_options {
         check_label("file_options", name)?;

@@ -231,10 +231,7 @@ fn ingestion_commands() -> [(&'static str, Command); 4] {
         ("PushColumns.provenance", batches[0].1.clone()),
         ("Combine.Pushes", combined::combine(&batches)),
         ("Combine.Appends", combined::combine(&flushes)),
-        (
-            "PutDeployment.max_input_lag",
-            Command::PutDeployment(limited.into()),
-        ),
+        ("PutDeployment.max_input_lag", Command::PutDeployment(limited)),
     ]
 }
 
@@ -243,6 +240,54 @@ fn all_commands() -> impl Iterator<Item = (&'static str, Command)> {
         .into_iter()
         .chain(skip_commands())
         .chain(ingestion_commands())
+        .chain(review_commands())
+}
+
+/// The commands that confirm a source's deletions and reread its history.
+fn review_commands() -> [(&'static str, Command); 3] {
+    use covey_state::rows::backdate::{Backdate, OwnTime, Redeclarations};
+    use covey_state::rows::source::{
+        Advance, Decision, DeletionStage, MassDeletion, Reread, RereadScope, Review, ReviewChange,
+        SourceCommand,
+    };
+    let to = Review {
+        deletion: Some(MassDeletion {
+            rows: 9,
+            view_rows: 10,
+            at: START,
+            stage: DeletionStage::Held,
+        }),
+        redeclared_at: vec![START],
+        requested: Some(RereadScope::Everything),
+        reread: Some(Reread {
+            events: 3,
+            changed_at: Some(START),
+        }),
+        decisions: 2,
+    };
+    let from = Review::default();
+    let advance = Advance {
+        review: Some(Box::new(ReviewChange { from, to })),
+        ..Advance::default()
+    };
+    let backdate = Backdate {
+        view: samples::VIEW,
+        changes: Redeclarations::At(vec![START]),
+        rules: None,
+        events: vec![(EntityKey::text("c1"), EntityKey::integer(9), OwnTime::At(START))],
+    };
+    let decide = SourceCommand::Decide("orders".to_owned(), Decision::Reread(RereadScope::Redeclared));
+    [
+        (
+            "Source.Advance.review",
+            Command::Source(SourceCommand::Advance("orders".to_owned(), Box::new(advance))),
+        ),
+        ("Source.Decide", Command::Source(decide)),
+        (
+            "Stream.Backdate",
+            Command::Stream(StreamCommand::Backdate(Box::new(backdate))),
+        ),
+    ]
 }
 
 fn skip_commands() -> [(&'static str, Command); 2] {

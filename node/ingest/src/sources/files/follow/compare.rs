@@ -6,6 +6,7 @@ use covey_sources::{DataFile, Snapshot};
 
 use super::decide::{Decider, Scope, Summary, Write};
 use super::entry::{Entry, Place, RowShape, Side};
+use super::history::Rereading;
 use super::stored;
 use crate::sources::files::rows::FileRows;
 use crate::sources::files::run_file::RunDirectory;
@@ -85,6 +86,30 @@ pub(super) async fn compare(
         shape,
         _memory: memory,
     }))
+}
+
+/// Gives all rows of a snapshot to a reread.
+pub(super) async fn add_rows(
+    session: &IngestSession,
+    snapshot: &dyn Snapshot,
+    rereading: &mut Rereading<'_>,
+) -> Result<(), IngestError> {
+    let shape = RowShape::new(session, session.context.clock.now());
+    let files = snapshot.files().await?;
+    let _memory = reserve_files(session, &files)?;
+    for (index, file) in files.iter().enumerate() {
+        add_file(
+            session,
+            snapshot,
+            &shape,
+            file,
+            Side::Added,
+            index,
+            &mut rereading.entries,
+        )
+        .await?;
+    }
+    Ok(())
 }
 
 async fn add_file(

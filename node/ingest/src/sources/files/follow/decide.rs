@@ -35,6 +35,12 @@ pub(crate) struct Summary {
     pub(crate) flagged: u64,
     /// Rows that have the key of a higher-ranked row.
     pub(crate) duplicates: u64,
+    /// The written rows that will be rejected.
+    #[serde(default)]
+    pub(crate) invalid: u64,
+    /// Those of them whose event will therefore be deleted.
+    #[serde(default)]
+    pub(crate) invalidated: u64,
 }
 
 /// A key whose rows have changed.
@@ -57,6 +63,7 @@ struct Candidate {
     times: (Option<Timestamp>, Option<Timestamp>),
     digest: Digest,
     place: Place,
+    is_valid: bool,
 }
 
 /// The current version of an event in the view.
@@ -117,6 +124,11 @@ impl Summary {
     /// Whether the table has had a row for the view.
     pub(crate) const fn has_rows(&self) -> bool {
         self.written + self.unchanged > 0
+    }
+
+    /// The rows that the view will lose.
+    pub(crate) const fn removed(&self) -> u64 {
+        self.deleted + self.invalidated
     }
 
     /// The counts if no row is rejected, without the rows that an earlier pass has counted.
@@ -223,8 +235,10 @@ impl Decider {
             return;
         }
         match intent.after {
-            Some(_) => {
+            Some(row) => {
                 self.summary.written += 1;
+                self.summary.invalid += u64::from(!row.is_valid);
+                self.summary.invalidated += u64::from(!row.is_valid && digest.is_some());
                 self.summary.corrected += u64::from(digest.is_some_and(|it| it != UNKNOWN_ROW));
             }
             None => self.summary.deleted += 1,
@@ -244,6 +258,7 @@ impl Decider {
             // Writing it makes it a dead letter.
             Presence::Live => {
                 self.summary.written += 1;
+                self.summary.invalid += 1;
                 self.writes.push(Write {
                     place: entry.place,
                     after: None,
@@ -272,6 +287,7 @@ fn count((rows, best): &mut (u64, Option<Candidate>), entry: &Entry) {
         times: entry.times,
         digest: entry.digest,
         place: entry.place,
+        is_valid: entry.is_valid,
     }));
 }
 
@@ -298,6 +314,7 @@ mod tests {
                 times: (Some(Timestamp::from_micros(i64::from(*row))), None),
                 place: (0, u64::from(*row)),
                 row_bytes: 1,
+                is_valid: true,
             }));
         }
         entries.sort();

@@ -3,12 +3,15 @@
 //! Invariant: a table's row has the same digest as the view's row that stores it. Other writers may change the events of a stream with
 //! roles, so there it has the digest of the [`SourceRow`](covey_state::rows::event_rules::SourceRow) that its event keeps.
 
+use std::sync::Arc;
+
 use covey_features::push::CREATED_TIME;
 use covey_files::{Batch, EVENT_TIME};
 use covey_runtime::group_client::encode;
-
+use covey_state::catalog::InstalledView;
 use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::row::DELETED;
+use covey_state::rows::checks::accepts_value;
 use covey_state::rows::event::Event;
 use covey_state::rows::event_rules::value_hash;
 use covey_state::{DataType, Digest, Timestamp, Value};
@@ -65,6 +68,8 @@ pub(crate) struct Entry {
     pub(crate) place: Place,
     /// The approximate size of its values in memory.
     pub(crate) row_bytes: usize,
+    /// False if a value cannot be read, is missing or breaks a rule of its column.
+    pub(crate) is_valid: bool,
 }
 
 /// The columns of a view that are compared.
@@ -80,6 +85,7 @@ pub(crate) struct RowShape {
     earliest: Timestamp,
     /// For a stream with roles, the stored position of each declared column.
     source_positions: Option<Vec<usize>>,
+    view: Arc<InstalledView>,
 }
 
 #[derive(Debug, Clone)]
@@ -88,6 +94,8 @@ struct Field {
     former_name: Option<String>,
     data_type: DataType,
     is_required: bool,
+    /// Its stored position, if it is a column with rules.
+    ruled: Option<usize>,
 }
 
 impl EventId {
@@ -117,12 +125,14 @@ impl RowShape {
             former_name: None,
             data_type,
             is_required: true,
+            ruled: None,
         };
         let keys = view
             .join_keys
             .iter()
             .map(|key| required(&key.name, key.data_type));
-        let columns = view.columns().map(|(_, column)| Field {
+        let columns = view.columns().map(|(position, column)| Field {
+            ruled: (!column.rules.is_empty()).then_some(position),
             former_name: definition.former_name(column).map(str::to_owned),
             is_required: !column.nullable,
             ..required(&column.name, column.data_type)
@@ -139,6 +149,7 @@ impl RowShape {
             source_positions: session.roles.is_some().then(|| positions.collect()),
             earliest: retention.map_or(Timestamp::MIN, |micros| now.plus_micros(-micros)),
             fields,
+            view: Arc::clone(view),
         }
     }
 
@@ -169,6 +180,11 @@ impl RowShape {
             values.extend(Some(created_time).filter(|time| !time.is_null() && created_at.is_none()));
             values.extend(Some(flag).filter(|flag| !matches!(flag, Value::Null | Value::Bool(false))));
             let mut entry = self.entry(&mut values, side, (file, location.row));
+            entry.is_valid = self
+                .fields
+                .iter()
+                .zip(&values)
+                .all(|(field, value)| self.accepts(field, value));
             if self.compares_source_rows() {
                 let declared = self.keys + 1..self.fields.len();
                 let hash = |field: usize| columns[field].map(|_| value_hash(&values[field]));
@@ -182,6 +198,9 @@ impl RowShape {
             }
             entries.push(entry);
         }
+        for cell in &batch.bad_cells {
+            entries[cell.row].is_valid = false;
+        }
         entries.extend(batch.bad_rows.iter().map(|row| Entry {
             id: None,
             digest: Digest::of(row.raw.as_bytes()),
@@ -190,6 +209,7 @@ impl RowShape {
             times: (None, None),
             place: (file, row.location.row),
             row_bytes: row.raw.len(),
+            is_valid: false,
         }));
         entries
     }
@@ -254,6 +274,13 @@ impl RowShape {
         }
     }
 
+    fn accepts(&self, field: &Field, value: &Value) -> bool {
+        match field.ruled {
+            Some(position) => accepts_value(self.view.stored(), position, value),
+            None => !field.is_required || !value.is_null(),
+        }
+    }
+
     /// Converts the values to their stored types.
     fn entry(&self, values: &mut [Value], side: Side, place: Place) -> Entry {
         for (value, field) in values.iter_mut().zip(&self.fields) {
@@ -284,6 +311,7 @@ impl RowShape {
             times: (event_time, None),
             place,
             row_bytes: encoded.len() + size_of_val(values),
+            is_valid: true,
         }
     }
 }

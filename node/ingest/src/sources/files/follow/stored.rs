@@ -151,19 +151,26 @@ pub(in crate::sources) async fn add_all_rows(
     Ok(())
 }
 
-/// Whether the view has no rows.
-pub(in crate::sources) async fn is_empty(session: &IngestSession) -> Result<bool, IngestError> {
+/// The number of the view's rows. Counting stops once it has reached `enough`.
+pub(in crate::sources) async fn count_rows(session: &IngestSession, enough: u64) -> Result<u64, IngestError> {
     let context = &session.context;
     let roots = session.view.span.roots().collect();
+    let mut rows = 0;
     for pinned in snapshot::pin(context, &Caller::internal(READER), roots).await? {
-        let mut pages = Pages::history(context, pinned, first_page(session));
+        let first = SpinePage {
+            columns: Vec::new(),
+            ..first_page(session)
+        };
+        let mut pages = Pages::history(context, pinned, first);
         while let Some(page) = pages.next_rows(context, &Caller::internal(READER)).await? {
-            if !page.rows.is_empty() {
-                return Ok(false);
+            rows += page.rows.len() as u64;
+            if rows >= enough {
+                return Ok(rows);
             }
+            session.heartbeat().await?;
         }
     }
-    Ok(true)
+    Ok(rows)
 }
 
 fn first_page(session: &IngestSession) -> SpinePage {
