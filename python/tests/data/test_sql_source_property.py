@@ -28,7 +28,8 @@ CARDS, ROWS = 5, 60
 ZONES = ["America/Los_Angeles", "Asia/Tokyo", "Europe/Berlin", "UTC"]
 RELOADS = [
     "TRUNCATE @; INSERT INTO @ TABLE copy",
-    "CREATE TABLE new (LIKE @ INCLUDING ALL); INSERT INTO new TABLE copy; DROP TABLE @; ALTER TABLE new RENAME TO @",
+    "CREATE TABLE new (LIKE @ INCLUDING ALL); INSERT INTO new TABLE copy;"
+    " DROP TABLE @; ALTER TABLE new RENAME TO @",
 ]
 
 
@@ -91,7 +92,8 @@ def past_totals(table: Payments, at: datetime) -> list[float]:
 
 def load_in_two_declarations(random: Random, table: Payments) -> None:
     """The first declaration lacks rows and has wrong amounts. After a reread, nothing shows that."""
-    query = f'SELECT id, card_id, event_time, 2 * amount AS amount, deleted, "{table.source.cursor or "version"}" FROM @'
+    cursor = table.source.cursor or "version"
+    query = f'SELECT id, card_id, event_time, 2 * amount AS amount, deleted, "{cursor}" FROM @'
     table.apply(query=f"{query} WHERE id % 3 <> {random.randrange(3)}")
     wait_for(table.status, lambda it: it["rows"])
     table.apply(query="SELECT * FROM @")

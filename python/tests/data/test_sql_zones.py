@@ -120,7 +120,8 @@ def test_values_equal_those_of_the_database(table: Payments, server: Postgres, z
 def test_keys_and_an_unsigned_cursor_equal_those_of_the_database(table: Payments, server: Postgres) -> None:
     rows = [f"({key}, ({sql})::text)" for key, sql in enumerate(TEXTS)]
     table.execute(f"CREATE TABLE @_keys AS SELECT * FROM (VALUES {', '.join(rows)}) AS it (id, card_id)")
-    query = f"SELECT (id + 2147483640::bigint)::oid AS id, card_id, timestamptz '{START}' event_time, 1 amount FROM @_keys"
+    unsigned = "(id + 2147483640::bigint)::oid AS id"
+    query = f"SELECT {unsigned}, card_id, timestamptz '{START}' event_time, 1 amount FROM @_keys"
     table.apply(cursor="id", overlap="1s", query=query)
     for key in range(100, 105):
         table.execute(f"INSERT INTO @_keys VALUES ({key}, 'new')")

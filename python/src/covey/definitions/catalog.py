@@ -321,6 +321,7 @@ class Source(Normalized):
             file_options=self.file_options,
             schema_registry=self.schema_registry,
             consumer_group=self.consumer_group,
+            delete_percent_max=_percent("delete_percent_max", self.delete_percent_max),
             connection=self.connection,
             **_choice("mode", "TABLE_MODE", self.mode),
             **_choice("format", "MESSAGE_FORMAT", self.format),
@@ -334,10 +335,6 @@ class Source(Normalized):
             sql.snapshot_every_micros = duration_micros("snapshot_every", self.snapshot_every)
         if sql.ListFields():
             options.sql.CopyFrom(sql)
-        if (percent := self.delete_percent_max) is not None:
-            if isinstance(percent, bool) or not isinstance(percent, int) or not 0 <= percent <= 100:
-                raise InvalidError(f"`delete_percent_max` is {percent!r}", "pass an integer from 0 to 100")
-            options.delete_percent_max = percent
         if self.lag_max is not None:
             options.lag_max_micros = duration_micros("lag_max", self.lag_max)
             if not options.lag_max_micros:
@@ -357,6 +354,14 @@ class Source(Normalized):
 def _column(name: object, declared: Any) -> Column:
     """The column for an entry of a mapping, whose value is its type or its other fields."""
     return Column(name, **declared) if isinstance(declared, Mapping) else Column(name, declared)
+
+
+def _percent(option: str, percent: object) -> int | None:
+    if percent is None:
+        return None
+    if isinstance(percent, bool) or not isinstance(percent, int) or not 0 <= percent <= 100:
+        raise InvalidError(f"`{option}` is {percent!r}", "pass an integer from 0 to 100")
+    return percent
 
 
 def _choice(option: str, prefix: str, choice: str | None) -> dict[str, Any]:
