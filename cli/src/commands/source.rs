@@ -99,7 +99,10 @@ impl Source {
             }
             Self::Remove { source } => {
                 let request = v1::RemoveSourceRequest { name: source.clone() };
-                client.sources().remove_source(request).await?;
+                let reply = client.sources().remove_source(request).await?;
+                if let Some(warning) = covey_proto::metadata::warning(&reply) {
+                    warn(&warning);
+                }
                 print_notice(&format!("source `{source}` is removed"));
             }
         }

@@ -89,6 +89,9 @@ pub trait Session: Send {
 
     /// Ends the transaction. The next call starts another.
     async fn commit(&mut self) -> Result<(), DatabaseError>;
+
+    /// Disconnects, and waits until the driver has released its files.
+    async fn close(self: Box<Self>);
 }
 
 /// A failed call.

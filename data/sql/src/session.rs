@@ -42,6 +42,8 @@ struct ThreadSession {
     cancel: watch::Receiver<Cancel>,
     thread: Option<JoinHandle<()>>,
     state: State,
+    /// Its sender is dropped after the connection.
+    ended: watch::Receiver<()>,
 }
 
 #[async_trait]
@@ -51,6 +53,7 @@ impl Connector for Adbc {
         let (calls, queue) = mpsc::channel::<Call>();
         let (publish, cancel) = watch::channel::<Cancel>(None);
         let (report, opened) = oneshot::channel::<Result<(), DatabaseError>>();
+        let (running, ended) = watch::channel(());
         let own = config.clone();
         // Sending fails only if the session was dropped, which also ends the queue.
         let serve = move || match connect(&own, publish) {
@@ -59,6 +62,8 @@ impl Connector for Adbc {
                 for call in queue {
                     call(&mut connection);
                 }
+                drop(connection);
+                drop(running);
             }
             Err(error) => {
                 let _ = report.send(Err(error));
@@ -76,6 +81,7 @@ impl Connector for Adbc {
             cancel,
             thread: Some(thread),
             state: State::Running,
+            ended,
         };
         session.wait(opened).await??;
         let session: Box<dyn Session> = Box::new(session);
@@ -162,6 +168,13 @@ impl Session for ThreadSession {
 
     async fn commit(&mut self) -> Result<(), DatabaseError> {
         self.call(Connection::commit).await
+    }
+
+    async fn close(self: Box<Self>) {
+        let mut ended = self.ended.clone();
+        let limit = self.config.timeout;
+        drop(self);
+        drop(tokio::time::timeout(limit, ended.changed()).await);
     }
 }
 

@@ -144,8 +144,8 @@ impl Sources for SourcesApi {
         let visibility = Guard::visibility(request.extensions())?;
         self.authorize_removal(&caller, &visibility, &request.get_ref().name)
             .await?;
-        sources::remove(&self.context, &caller, request.into_inner().name).await?;
-        Ok(Response::new(v1::RemoveSourceReply {}))
+        let warning = sources::remove(&self.context, &caller, request.into_inner().name).await?;
+        Ok(with_warning(v1::RemoveSourceReply {}, warning))
     }
 
     async fn review_source(

@@ -143,12 +143,15 @@ fn check_stream(source: &Source, members: &[Arc<InstalledView>]) -> Result<(), F
     Err(Failure::invalid(option, reason))
 }
 
-/// Removes a source. Its rows and dead letters are retained.
-pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<(), Failure> {
+/// Removes a source. Its rows and dead letters are retained. Returns a warning if their history is incomplete.
+pub async fn remove(context: &Context, caller: &Caller, name: String) -> Result<Option<String>, Failure> {
+    let mut warning = None;
     if let Some(stored) = find(context, caller, &name).await? {
+        warning = review::removal_warning(&stored);
         witness::remove(context, caller, stored.source).await?;
     }
-    propose(context, caller, SourceCommand::Remove(name)).await
+    propose(context, caller, SourceCommand::Remove(name)).await?;
+    Ok(warning)
 }
 
 /// The source with this name.

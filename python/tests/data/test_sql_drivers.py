@@ -11,6 +11,7 @@ from datetime import datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
 
+import duckdb
 import pyarrow as pa
 import pytest
 from support.databases import duck
@@ -172,6 +173,13 @@ def test_an_export_creates_its_table_and_reports_what_it_did(target: Target) -> 
     assert again["rows_written"] == 0
     assert "already exported" in again["skipped"]
     assert target.select("SELECT id FROM @ ORDER BY id") == [(0,), (1,)]
+
+
+@pytest.mark.parametrize("target", ["duckdb"], indirect=True)
+def test_an_export_has_released_the_file_when_it_returns(target: Target) -> None:
+    assert isinstance(target.database, duck.Duck)
+    target.export("few")
+    duckdb.connect(target.database.path).close()
 
 
 def test_an_export_matches_columns_by_name(target: Target) -> None:

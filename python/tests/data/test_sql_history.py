@@ -114,6 +114,7 @@ def test_an_added_column_gets_its_history_and_real_changes_keep_their_times(tabl
     assert [past(table, it) for it in times] == [55, 155, 153]
     # The table no longer has the fee of the deleted row.
     assert [past(table, it, "fees") for it in times] == [18, 18, 18]
+    assert "1 deleted events keep" in str(table.status()["warnings"])
     assert reread(table, everything=True) == 2
     assert [past(table, it) for it in times] == [153, 153, 153]
 
@@ -150,6 +151,31 @@ def test_an_edit_that_is_undone_changes_no_history_and_a_narrower_one_removes_ro
     table.run("source", "reread", table.name, "--keep-history")
     table.converge()
     assert (reread(table), totals(table), table.status()["warnings"]) == (0, [0, 3, 52], [])
+
+
+@pytest.mark.parametrize("edit", ["* FROM @ WHERE id <> 1", "id, card_id, event_time, 0 AS amount FROM @"])
+def test_undoing_a_reread_edit_restores_the_history(table: Payments, edit: str) -> None:
+    table.apply(mode="follow")
+    wait_for(table.status, lambda it: it["rows"] == 10)
+    corrected = change(table, "UPDATE @ SET amount = 101 WHERE id = 1")
+    table.apply(query=f"SELECT {edit}")
+    assert reread(table) > 0
+    moved = change(table, "UPDATE @ SET event_time = event_time + '1 s' WHERE id IN (1, 2)")
+    table.apply(query="SELECT * FROM @")
+    reread(table)
+    assert (totals(table), past(table, corrected), past(table, moved)) == ([0, 6, 55], 155, 155)
+
+
+def test_a_first_snapshot_is_a_changed_declaration_and_a_removal_warns(table: Payments) -> None:
+    table.apply(cursor="version")
+    wait_for(table.status, lambda it: it["rows"] == 10)
+    table.apply(query="SELECT * FROM @ WHERE id > 3")
+    assert reread(table) == 0
+    table.apply(snapshot_every="1d")
+    assert (reread(table), totals(table)) == (3, [0, 0, 49])
+    table.apply(query="SELECT * FROM @")
+    wait_for_warning(table)
+    assert "removed without a reread" in table.run("source", "remove", table.name)
 
 
 def test_a_restore_or_a_new_window_is_no_changed_declaration(table: Payments) -> None:

@@ -144,7 +144,7 @@ impl LockedTable {
     }
 
     /// Adds the run to the ledger, and commits.
-    pub(super) async fn commit(mut self, run: &str, rows: u64) -> Result<(), DatabaseError> {
+    pub(super) async fn commit(&mut self, run: &str, rows: u64) -> Result<(), DatabaseError> {
         let ledger = self.dialect.table(&self.ledger());
         let key = self.key();
         let sql = format!(
@@ -154,6 +154,11 @@ impl LockedTable {
         );
         self.execute(&sql, &[&key, run]).await?;
         self.session.commit().await
+    }
+
+    /// Disconnects. An embedded database can be opened by others once this returns.
+    pub(super) async fn close(self) {
+        self.session.close().await;
     }
 
     /// The PostgreSQL schema of an unqualified table, so that both spellings share a lock and a ledger.

@@ -94,8 +94,10 @@ impl Export {
             };
             tokio::spawn(async move {
                 let write = async {
-                    let table = LockedTable::lock(session, driver, table).await.map_err(failed)?;
-                    writer.write(table, rows).await
+                    let mut table = LockedTable::lock(session, driver, table).await.map_err(failed)?;
+                    let last = writer.write(&mut table, rows).await?;
+                    table.close().await;
+                    Ok(last)
                 };
                 let last: Progress = tokio::select! {
                     last = write => last,
@@ -123,7 +125,7 @@ struct Writer {
 
 impl Writer {
     /// Returns the last progress message.
-    async fn write(&self, mut table: LockedTable, rows: Rows) -> Progress {
+    async fn write(&self, table: &mut LockedTable, rows: Rows) -> Progress {
         let done = v1::ExportOutputProgress {
             complete: true,
             ..self.report(u64::MAX)
@@ -146,7 +148,7 @@ impl Writer {
         }
         let mapping = Arc::new(Mapping::new(&self.columns, &existing, self.driver).map_err(invalid)?);
         let (sender, stream) = BatchStream::new(mapping.schema.clone());
-        let store = self.store(&mut table, &mapping, stream);
+        let store = self.store(table, &mapping, stream);
         let (rows_deleted, sent) = try_join(store, self.send(rows, &mapping, sender)).await?;
         let written =
             sent.ok_or_else(|| Failure::internal("exporting", "the driver did not read all rows"))?;

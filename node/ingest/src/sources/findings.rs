@@ -10,7 +10,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_state::catalog::InstalledView;
 use covey_state::rows::dead_letter::{LETTER_BYTES_MAX, LETTERS_MAX, LetterCounts};
-use covey_state::rows::source::SourceRecord;
+use covey_state::rows::source::{DeletionStage, SourceRecord};
 use covey_state::time_span::SECOND;
 use futures::future::join;
 use tokio::time::Instant;
@@ -71,6 +71,11 @@ fn of_source(record: &SourceRecord, view: Option<&InstalledView>, health: &Healt
             add(Severity::Warning, what, "apply the view, or remove the source");
         }
         (Some(Err(error)), _) => add(Severity::Warning, error.message, &error.hint),
+        // A held deletion has a finding of its own.
+        _ if status
+            .review
+            .deletion
+            .is_some_and(|it| it.stage == DeletionStage::Held) => {}
         _ if health.error.is_some() => add(Severity::Warning, "its last poll failed".to_owned(), &show),
         (_, Some(since)) => {
             let next = "check that the groups have leaders and that their nodes can reach the source";

@@ -28,10 +28,19 @@ pub async fn review(
                 "rereading all of `{}` would also move updates and labels into the past; reread only the changed declaration",
                 record.source.view
             );
-            return Err(Failure::invalid("decision", reason));
+            return Err(Failure::invalid("all", reason));
         }
     }
     super::propose(context, caller, SourceCommand::Decide(name.to_owned(), decision)).await
+}
+
+/// The warning for removing a source whose changed declaration has not been reread.
+pub(super) fn removal_warning(record: &SourceRecord) -> Option<String> {
+    let (what, _) = missing_history(record)?;
+    let name = &record.source.name;
+    Some(format!(
+        "source `{name}` was removed without a reread: {what}; after applying it again, only `covey source reread --all` adds them"
+    ))
 }
 
 pub(super) fn shown_deletion(context: &Context, record: &SourceRecord) -> Option<MassDeletion> {

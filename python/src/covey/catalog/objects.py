@@ -13,7 +13,7 @@ from google.protobuf.message import Message
 
 from ..calls.references import ObjectName
 from ..deployments.rollouts import find_deployment, pause
-from ..errors import Error, InvalidError, NotFoundError
+from ..errors import Error, InvalidError, NotFoundError, warn
 from ..frame import Frame
 from ..offline import datasets, jobs
 from ..presentation.records import Record, to_frame, to_record
@@ -189,7 +189,13 @@ def delete(
     fields: dict[str, Any] = {"version": version} if kind in _VERSIONED else {}
     if kind == "monitor":
         fields["deployment"] = (yield from get(kind, name))["deployment"]
+    lacks_history = kind == "source" and (yield from _lacks_history(name))
     yield from effects.call(method, request(name=name, **fields))
+    if lacks_history:
+        warn(
+            f"source `{name}` was removed without a reread of its changed declaration; after applying it "
+            "again, only `reread_source` with `everything=True` adds that history"
+        )
     yield from invalidate_schemas()
     # Listings come from the node's copy of the catalog, which lags briefly. The deletion stands regardless.
     deadline = time.monotonic() + _LAG_SECONDS_MAX
@@ -197,6 +203,13 @@ def delete(
         while kind not in _VERSIONED and name in [_name(kind, each) for each in (yield from _records(kind))]:
             yield from pause(deadline, f"{kind} `{name}` is still listed")
     return None
+
+
+def _lacks_history(source: str) -> Plan[bool]:
+    with contextlib.suppress(Error):
+        reply = yield from effects.call(api.GET_SOURCE, sources.GetSourceRequest(name=source))
+        return bool(reply.source.redeclared_at_micros)
+    return False
 
 
 def _end_share(view: str, removed: str | Sequence[str] | None, *, force: bool) -> Plan[None]:

@@ -9,7 +9,7 @@ use minicbor::{Decode, Encode};
 
 use crate::id::Timestamp;
 
-/// Maximum length of [`Review::redeclared_at`]; the oldest times are dropped.
+/// Maximum length of [`Review::redeclared_at`] and of [`Review::reread_at`]; the oldest times are dropped.
 pub const REDECLARATIONS_MAX: usize = 100;
 
 /// The open questions about a source's rows.
@@ -30,6 +30,10 @@ pub struct Review {
     /// The number of users' decisions. Each wakes the reader.
     #[n(4)]
     pub decisions: u64,
+    /// The times that earlier rereads have taken from `redeclared_at`.
+    #[n(5)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    pub reread_at: Vec<Timestamp>,
 }
 
 /// A read that removes many rows.
@@ -112,6 +116,22 @@ impl Review {
     /// Whether nothing was recorded yet.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
+    }
+
+    /// The times of all redeclarations that a reread applies, including those that it has applied before.
+    pub fn redeclarations(&self) -> Vec<Timestamp> {
+        [self.reread_at.as_slice(), &self.redeclared_at].concat()
+    }
+
+    /// Ends the requested reread.
+    pub fn complete(&mut self, reread: Reread) {
+        self.reread_at.append(&mut self.redeclared_at);
+        if self.requested.take() == Some(RereadScope::Everything) {
+            self.reread_at.clear();
+        }
+        self.reread_at
+            .drain(..self.reread_at.len().saturating_sub(REDECLARATIONS_MAX));
+        self.reread = Some(reread);
     }
 
     /// Records the created time of changes that a new declaration causes.

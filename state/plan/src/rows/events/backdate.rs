@@ -3,10 +3,10 @@
 use covey_state::catalog::InstalledView;
 use covey_state::id::Timestamp;
 use covey_state::machine::output::CommandOutput;
-use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure};
+use covey_state::machine::validation::{check_limit, ensure};
 use covey_state::partial::ColumnSet;
 use covey_state::row::Row;
-use covey_state::rows::backdate::{Backdate, OwnTime};
+use covey_state::rows::backdate::{BACKDATED_EVENTS_MAX, Backdate, OwnTime};
 use covey_state::rows::event_rules::{EventRules, Known};
 use covey_state::value::Value;
 
@@ -24,8 +24,18 @@ struct Step {
 }
 
 /// The steps of an event, in ascending order.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Timeline(Vec<Step>);
+
+/// A redeclaration of one event.
+struct Change<'a> {
+    at: Timestamp,
+    own: OwnTime,
+    /// When a declaration just before it had dropped the row.
+    dropped_at: Option<Timestamp>,
+    /// The earlier redeclarations, each with the timeline before it.
+    earlier: &'a [(Timestamp, Timeline)],
+}
 
 /// What the events of one command share.
 struct Backdating<'a> {
@@ -39,7 +49,11 @@ struct Backdating<'a> {
 /// Returns the number of changed events.
 pub(in crate::rows) fn backdate(draft: &mut Draft<'_>, command: &Backdate) -> PlanResult {
     let events = &command.events;
-    check_limit(events.len(), ROWS_MAX, "events that are backdated at once")?;
+    check_limit(
+        events.len(),
+        BACKDATED_EVENTS_MAX as usize,
+        "events that are backdated at once",
+    )?;
     let is_sorted = events.is_sorted_by(|one, next| (&one.0, &one.1) < (&next.0, &next.1));
     ensure(is_sorted, "events", || {
         "they are not in ascending order".to_owned()
@@ -67,13 +81,13 @@ pub(in crate::rows) fn backdate(draft: &mut Draft<'_>, command: &Backdate) -> Pl
         log_index: draft.position.index,
     };
     let mut changed = Vec::new();
-    for (ordinal, (update, (entity, _, own))) in (0..).zip(updates.iter_mut().zip(events)) {
+    for (position, (update, (entity, _, own))) in (0..).zip(updates.iter_mut().zip(events)) {
         // An erasure has listed the versions of such an event, and would miss their copies.
         if update.event.withheld_in().is_some() {
             continue;
         }
         let wanted = backdating.timeline(update, *own);
-        backdating.follow(update, &wanted, ordinal);
+        backdating.follow(update, &wanted, command.changes.ordinal(position));
         if update.is_changed() {
             changed.push(entity.clone());
         }
@@ -99,34 +113,71 @@ pub(in crate::rows) fn backdate(draft: &mut Draft<'_>, command: &Backdate) -> Pl
 impl Backdating<'_> {
     /// The timeline that an event would have had. Of consecutive redeclarations only the last counts, so one that was undone changes nothing.
     fn timeline(&self, update: &EventUpdate, own: OwnTime) -> Timeline {
-        let times = self.command.changes.of(&update.event);
+        let changes = &self.command.changes;
+        let versions = changes.originals(update.event.versions());
+        let times = changes.of(&versions);
+        let visible_from = update
+            .created_times()
+            .into_iter()
+            .find(|it| update.row_at(*it).is_some());
         let mut wanted = Timeline::default();
+        // The timeline before each redeclaration.
+        let mut earlier: Vec<(Timestamp, Timeline)> = Vec::new();
+        let mut dropped_at = None;
         for (position, &(at, is_redeclared)) in times.iter().enumerate() {
+            let version = versions.iter().rfind(|it| it.row.created_time == at);
+            let row = version.and_then(|it| update.row_of(it)).cloned();
             if is_redeclared && times.get(position + 1).is_some_and(|next| next.1) {
+                if row.is_none() {
+                    dropped_at.get_or_insert(at);
+                }
                 continue;
             }
-            let row = update.row_at(at).cloned();
             if is_redeclared {
-                self.extend_back(&mut wanted, row.as_ref(), at, own);
+                // A row that has changed since has a later created time. An earlier reread may have had its first one.
+                let own = match own {
+                    OwnTime::At(own) if own < at => OwnTime::At(own),
+                    OwnTime::At(_) | OwnTime::Unknown => visible_from.map_or(OwnTime::Unknown, OwnTime::At),
+                    OwnTime::EventTime => own,
+                };
+                let before = wanted.clone();
+                let change = Change {
+                    at,
+                    own,
+                    dropped_at: dropped_at.take(),
+                    earlier: &earlier,
+                };
+                self.extend_back(&mut wanted, row.as_ref(), &change);
+                earlier.push((at, before));
             }
             wanted.0.push(Step { at, row });
         }
         wanted
     }
 
-    /// Applies to the earlier steps what a declaration has changed `at` a time.
-    fn extend_back(&self, wanted: &mut Timeline, row: Option<&Row>, at: Timestamp, own: OwnTime) {
-        let before = wanted.0.last().and_then(|it| it.row.clone());
+    /// Applies to the earlier steps what a declaration has changed.
+    fn extend_back(&self, wanted: &mut Timeline, row: Option<&Row>, change: &Change<'_>) {
+        let before = wanted.last_row().cloned();
         match (before, row) {
             (None, None) => {}
             (Some(_), None) => wanted.0.clear(),
-            (None, Some(row)) => self.add(wanted, row, at, own),
+            (None, Some(row)) => self.add(wanted, row, change.at, change.own),
             (Some(before), Some(row)) => {
                 if before.event_time != row.event_time {
-                    self.move_event(wanted, row.event_time, at, own);
+                    self.move_event(wanted, row.event_time, change.at, change.own);
                 }
                 for &position in &self.columns {
-                    self.correct(wanted, position, (&before, row), at);
+                    let value = row.value(position);
+                    let former = before.value(position);
+                    let is_changed = !value.same_bits(former);
+                    if is_changed && wanted.undo(position, value, change.earlier) {
+                        continue;
+                    }
+                    // The table may have changed the row while the source did not select it.
+                    let is_unseen = is_changed && change.dropped_at.is_some() && !former.is_null();
+                    if !is_unseen {
+                        self.correct(wanted, position, (&before, row), change.at);
+                    }
                 }
             }
         }
@@ -273,6 +324,32 @@ impl Backdating<'_> {
 impl Timeline {
     fn row_at(&self, at: Timestamp) -> Option<&Row> {
         self.0.iter().rfind(|it| it.at <= at)?.row.as_ref()
+    }
+
+    fn last_row(&self) -> Option<&Row> {
+        self.0.last()?.row.as_ref()
+    }
+
+    /// If a column had this value before an earlier redeclaration, gives it back the history that it had then. Returns whether it did.
+    fn undo(&mut self, position: usize, value: &Value, earlier: &[(Timestamp, Self)]) -> bool {
+        let had_value = |it: &&(Timestamp, Self)| {
+            it.1.last_row()
+                .is_some_and(|row| row.value(position).same_bits(value))
+        };
+        let Some((at, former)) = earlier.iter().rfind(had_value) else {
+            return false;
+        };
+        for step in &mut self.0 {
+            let own = former.row_at(step.at).or_else(|| former.0.first()?.row.as_ref());
+            let restored = match own {
+                Some(row) if step.at < *at => row.value(position),
+                Some(_) | None => value,
+            };
+            if let Some(row) = &mut step.row {
+                row.set_value(position, restored.clone());
+            }
+        }
+        true
     }
 
     /// When a column first has a value.

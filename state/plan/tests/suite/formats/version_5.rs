@@ -264,6 +264,7 @@ fn review_commands() -> [(&'static str, Command); 3] {
             changed_at: Some(START),
         }),
         decisions: 2,
+        reread_at: Vec::new(),
     };
     let from = Review::default();
     let advance = Advance {

@@ -20,7 +20,8 @@ const PAUSE_MAX_MICROS: i64 = MINUTE;
 /// How long an applied deletion is shown, in microseconds.
 const SHOWN_MICROS: i64 = DAY;
 
-const NOT_CONFIRMED: &str = "a read lacked many rows that a later one had, so they were not deleted; reload the table in one transaction";
+const NOT_CONFIRMED: &str =
+    "a read lacked many rows that a later one had, and was not applied; reload the table in one transaction";
 
 /// The pause between a read and the one that confirms it.
 pub(in crate::sources) fn pause(source: &Source) -> Duration {
@@ -37,8 +38,14 @@ pub(in crate::sources) async fn check(session: &IngestSession, rows: u64) -> Res
     let percent = limit.map_or(MOST_PERCENT, |limit| limit.min(MOST_PERCENT));
     // A view with this many rows is large enough, so counting costs no more than a multiple of the deletions.
     let enough = (100 * rows).checked_div(percent).map_or(u64::MAX, |it| it + 1);
+    let mut review = session.review();
+    let first = review
+        .deletion
+        .filter(|it| it.stage == DeletionStage::Unconfirmed);
+    let enough = if first.is_some() { u64::MAX } else { enough };
     let view_rows = stored::count_rows(session, enough).await?.max(rows);
-    if 100 * rows <= percent * view_rows {
+    let is_loading = first.is_some_and(|it| view_rows - rows > it.view_rows - it.rows);
+    if 100 * rows <= percent * view_rows && !is_loading {
         return Ok(());
     }
     let found = MassDeletion {
@@ -47,7 +54,6 @@ pub(in crate::sources) async fn check(session: &IngestSession, rows: u64) -> Res
         at: session.context.clock.now(),
         stage: DeletionStage::Unconfirmed,
     };
-    let mut review = session.review();
     let deletion = decide(found, review.deletion, limit, pause_micros(source));
     review.deletion = Some(deletion);
     if deletion.stage != DeletionStage::Applied {
@@ -116,7 +122,7 @@ fn decide(
             ..staged(DeletionStage::Held)
         };
     }
-    if !exceeds(MOST_PERCENT) {
+    if approved.is_some() && !exceeds(MOST_PERCENT) {
         return staged(DeletionStage::Applied);
     }
     // A table that has regained rows is still being loaded.
@@ -153,6 +159,7 @@ mod tests {
         assert_eq!(stage(89, Some((90, 5, Unconfirmed)), None), Unconfirmed);
         assert_eq!(stage(90, Some((90, 5, Applied)), None), Unconfirmed);
         assert_eq!(stage(90, None, Some(100)), Unconfirmed);
+        assert_eq!(stage(20, Some((90, 5, Unconfirmed)), None), Unconfirmed);
     }
 
     #[test]

@@ -45,6 +45,11 @@ type Events = Vec<(EntityKey, EntityKey, OwnTime)>;
 pub(in crate::sources) struct Rereading<'a> {
     session: &'a IngestSession,
     changes: Redeclarations,
+    /// Those of them that no reread has applied yet.
+    pending: Redeclarations,
+    /// Whether they have changed a stored row, and how many other events are deleted.
+    has_corrections: bool,
+    deleted: u64,
     /// The source's rows as added, and the view's events to backdate as removed.
     pub(in crate::sources) entries: Sorter<Entry>,
     _memory: Lease,
@@ -59,6 +64,14 @@ pub(in crate::sources) fn declaration(session: &IngestSession) -> String {
         .collect();
     let declared = (
         session.record.source.selection(),
+        // The first snapshot of a source with a cursor deletes the rows that its earlier declarations have dropped.
+        session
+            .record
+            .source
+            .options
+            .sql
+            .as_ref()
+            .map(|it| it.snapshot_every_micros.is_some()),
         columns,
         view.definition.retention_micros,
     );
@@ -96,10 +109,13 @@ impl<'a> Rereading<'a> {
     /// The reread that a user has requested, if any. Call it when the view has all rows of the source.
     pub(in crate::sources) async fn begin(session: &'a IngestSession) -> Result<Option<Self>, Failure> {
         let review = session.review();
-        let changes = match review.requested {
+        let (changes, pending) = match review.requested {
             None => return Ok(None),
-            Some(RereadScope::Redeclared) => Redeclarations::At(review.redeclared_at),
-            Some(RereadScope::Everything) => Redeclarations::All,
+            Some(RereadScope::Redeclared) => (
+                Redeclarations::At(review.redeclarations()),
+                Redeclarations::At(review.redeclared_at),
+            ),
+            Some(RereadScope::Everything) => (Redeclarations::All, Redeclarations::All),
         };
         let context = &session.context;
         let catalog = context.groups.sync_catalog(&Caller::internal(READER)).await?;
@@ -121,6 +137,9 @@ impl<'a> Rereading<'a> {
         Ok(Some(Self {
             session,
             changes,
+            pending,
+            has_corrections: false,
+            deleted: 0,
             entries: Sorter::new(RunDirectory::of(context)),
             _memory: budget.reserve(LeaseOwner::unique(READER), COMPARING, SORTER_BYTES)?,
         }))
@@ -157,6 +176,12 @@ impl<'a> Rereading<'a> {
             }
         }
         changed += backdate(session, &self.changes, events).await?;
+        if self.has_corrections && self.deleted > 0 {
+            session.warnings.add(&format!(
+                "{} deleted events keep the values and times of an earlier declaration in past reads, because their rows cannot be read again",
+                self.deleted
+            ));
+        }
         Ok(complete(session, changed).await?)
     }
 
@@ -187,13 +212,23 @@ impl<'a> Rereading<'a> {
             for (key, record) in records {
                 if let (Key::Event(entity, view, event), Ok(stored)) = (key, Event::try_from(record))
                     && view == session.view.id
-                    && self
-                        .changes
-                        .of(&stored)
-                        .iter()
-                        .any(|(_, is_redeclared)| *is_redeclared)
                 {
-                    entries.push(event_entry(EventId { entity, event }, &stored));
+                    let versions = self.changes.originals(stored.versions());
+                    let is_deleted = stored.current().is_none_or(|it| it.deleted);
+                    match self
+                        .pending
+                        .of(&versions)
+                        .iter()
+                        .position(|(_, is_redeclared)| *is_redeclared)
+                    {
+                        Some(position) => {
+                            self.has_corrections |= position > 0 && !is_deleted;
+                            entries.push(event_entry(EventId { entity, event }, is_deleted));
+                        }
+                        None => {
+                            self.deleted += u64::from(is_deleted && stored.versions().len() == versions.len())
+                        }
+                    }
                 }
             }
             self.entries.extend(entries).await?;
@@ -203,8 +238,7 @@ impl<'a> Rereading<'a> {
     }
 }
 
-fn event_entry(id: EventId, event: &Event) -> Entry {
-    let is_deleted = event.current().is_none_or(|it| it.deleted);
+fn event_entry(id: EventId, is_deleted: bool) -> Entry {
     Entry {
         id: Some(id),
         digest: UNKNOWN_ROW,
@@ -299,8 +333,6 @@ async fn complete(session: &IngestSession, events: u64) -> Result<(), Failure> {
     } else {
         review.reread.and_then(|it| it.changed_at)
     };
-    review.reread = Some(Reread { events, changed_at });
-    review.redeclared_at.clear();
-    review.requested = None;
+    review.complete(Reread { events, changed_at });
     session.set_review(review).await
 }
