@@ -161,9 +161,9 @@ def test_follow_mode_holds_a_mass_deletion_and_rereads_a_changed_declaration(
     assert_status(node, view.name, rows=20)
     view.add_source(str(path), rename={"amount": "fee", "items": "amount"}, delete_percent_max=20)
     node.wait_for("covey source list", f"covey source reread {view.name}")
-    assert total(view, at) == 200
+    assert total(view, at + timedelta(seconds=1)) == 200
     node.run(f"covey source reread {view.name}")
-    assert total(view, at) == sum(range(20))
+    assert total(view, at + timedelta(seconds=1)) == sum(range(20))
 
     table.delete([0, 1, 2, 3, 4])
     node.wait_for(f"covey source show {view.name}", "would delete 5 of the 20 rows")
