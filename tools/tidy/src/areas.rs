@@ -18,7 +18,7 @@ const AREAS: [&str; 9] = [
     "governance",
 ];
 /// The modules that join the areas. Any area may use them.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 10] = [
     "lib",
     "key",
     "record",
@@ -26,6 +26,7 @@ const SHARED: [&str; 9] = [
     "machine",
     "draft",
     "requests",
+    "combined",
     "expire",
     "invariants",
 ];

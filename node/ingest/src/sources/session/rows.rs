@@ -25,6 +25,9 @@ use crate::dead_letters;
 use crate::sources::READER;
 use crate::sources::topic::Seat;
 
+/// How the warnings about superseded rows and omitted columns begin. Readers report both themselves, with advice for sources.
+const PUSH_ADVICE: [&str; 2] = ["already stored", "the rows omit"];
+
 /// The input of a batch.
 #[derive(Clone, Copy)]
 pub(in crate::sources) enum Origin<'a> {
@@ -256,7 +259,9 @@ impl IngestSession {
     /// Adds the response of one view.
     fn count(&self, summary: &PushSummary, mut sent: SentRows, written: &mut Written) {
         for warning in summary.warnings.keys() {
-            self.warnings.add(warning);
+            if !PUSH_ADVICE.iter().any(|start| warning.starts_with(start)) {
+                self.warnings.add(warning);
+            }
         }
         for (row, _) in &summary.rejected {
             sent.deletions.remove(row);
