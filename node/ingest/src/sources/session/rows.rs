@@ -25,7 +25,7 @@ use crate::dead_letters;
 use crate::sources::READER;
 use crate::sources::topic::Seat;
 
-/// How the warnings about superseded rows and omitted columns begin. Readers report both themselves, with advice for sources.
+/// How the warnings about superseded rows and omitted columns begin. Their advice is for pushes, so they are only logged.
 const PUSH_ADVICE: [&str; 2] = ["already stored", "the rows omit"];
 
 /// The input of a batch.
@@ -259,7 +259,9 @@ impl IngestSession {
     /// Adds the response of one view.
     fn count(&self, summary: &PushSummary, mut sent: SentRows, written: &mut Written) {
         for warning in summary.warnings.keys() {
-            if !PUSH_ADVICE.iter().any(|start| warning.starts_with(start)) {
+            if PUSH_ADVICE.iter().any(|start| warning.starts_with(start)) {
+                self.warnings.log(warning);
+            } else {
                 self.warnings.add(warning);
             }
         }

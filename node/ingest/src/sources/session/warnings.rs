@@ -33,18 +33,28 @@ impl Warnings {
 
     /// Logs a warning and adds it to the next report, unless it is a repetition. It must not quote row values.
     pub(in crate::sources) fn add(&self, warning: &str) {
+        if !self.log(warning) {
+            return;
+        }
+        let mut state = self.state();
+        if state.unreported.len() == WARNINGS_MAX {
+            state.unreported.remove(0);
+        }
+        state.unreported.push(super::truncate(warning));
+    }
+
+    /// Only logs a warning, unless it is a repetition. Returns whether it was new.
+    pub(super) fn log(&self, warning: &str) -> bool {
         let warning = super::truncate(warning);
         let mut state = self.state();
         if state.seen.len() > REMEMBERED_MAX {
             state.seen.clear();
         }
-        if state.seen.insert(warning.clone()) {
+        let is_new = state.seen.insert(warning.clone());
+        if is_new {
             tracing::warn!(source = self.source, "{warning}");
-            if state.unreported.len() == WARNINGS_MAX {
-                state.unreported.remove(0);
-            }
-            state.unreported.push(warning);
         }
+        is_new
     }
 
     /// Whether a warning since the previous report is not among the `known` ones.
