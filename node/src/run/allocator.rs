@@ -4,8 +4,12 @@ use libc::{c_int, c_long};
 // Links the library that defines the function below.
 use mimalloc as _;
 
-/// mimalloc keeps freed pages for a second. That can be 100 MiB while a training set is built, which a smaller budget cannot spare.
-const RETAINING_BUDGET_MIN: u64 = 1 << 30;
+/// mimalloc keeps freed pages for a second. That can be 250 MiB while a training set is built, which a smaller budget cannot spare.
+const RETAINING_BUDGET_MIN: u64 = 4 << 30;
+/// A smaller budget keeps no freed pages.
+const DELAYING_BUDGET_MIN: u64 = 1 << 30;
+/// The delay between these two budgets. Consecutive requests still reuse their pages.
+const SHORT_DELAY_MILLIS: c_long = 20;
 /// `mi_option_purge_delay` in `mimalloc.h`.
 const PURGE_DELAY: c_int = 15;
 
@@ -15,9 +19,11 @@ unsafe extern "C" {
     safe fn mi_option_set_default(option: c_int, value: c_long);
 }
 
-/// Makes a node with a budget of few `bytes` return freed pages at once, unless `MIMALLOC_PURGE_DELAY` is set.
+/// Makes a node with a budget of few `bytes` return freed pages sooner, unless `MIMALLOC_PURGE_DELAY` is set.
 pub(super) fn fit_to_budget(bytes: u64) {
-    if bytes < RETAINING_BUDGET_MIN {
+    if bytes < DELAYING_BUDGET_MIN {
         mi_option_set_default(PURGE_DELAY, 0);
+    } else if bytes < RETAINING_BUDGET_MIN {
+        mi_option_set_default(PURGE_DELAY, SHORT_DELAY_MILLIS);
     }
 }

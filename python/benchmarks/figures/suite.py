@@ -46,6 +46,7 @@ BENCHMARKS = {
     "streams-reads": Benchmark(
         4, f"{MODULE} streams {{binary}} reads --baseline {{baseline}}", "--events 3000"
     ),
+    "streams-scale": Benchmark(12, f"{MODULE} streams {{binary}} scale", "--events 2000"),
     "single-read": Benchmark(0.7, f"{BENCH} history --phase single-read", ""),
     "recommend": Benchmark(1.5, f"{BENCH} use-cases --phase recommend", SMALL),
     "catalog": Benchmark(3, f"{MODULE} catalog {{binary}}", "--sizes 2 4"),
@@ -97,7 +98,6 @@ BENCHMARKS = {
 }
 # These have no generated table, so they run only by name and are never recorded. They have no estimate.
 UNRECORDED = {
-    "streams-scale": Benchmark(0, f"{MODULE} streams {{binary}} scale", "--events 2000"),
     "bench-all": Benchmark(0, f"{BENCH} --all"),
     "use-cases": Benchmark(0, f"{BENCH} use-cases", SMALL),
     "history-all": Benchmark(0, f"{BENCH} history", FEW_EVENTS, ("baseline",)),
