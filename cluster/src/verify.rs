@@ -4,6 +4,8 @@
 //! however fast each replica is. Then one replica splits its keys into ranges and computes their checksums, the others do so for
 //! the same ranges, page by page and at a bounded rate, and a range whose checksums differ is split again until one key is left.
 //!
+//! A replica loses its view in a restart or a purge, and after an hour. The comparison then continues from the same key at a new mark.
+//!
 //! Invariants: only checksums are sent, never values; the majority of the compared replicas is authoritative, and without a
 //! majority no replica is blamed; a replica that cannot be compared is reported as such, never as equal.
 
@@ -45,7 +47,7 @@ pub struct Progress {
 /// The result of a comparison.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Verification {
-    /// The mark at which the replicas were compared.
+    /// The last mark at which the replicas were compared.
     pub position: LogPosition,
     /// The result for each replica.
     pub replicas: BTreeMap<NodeId, Finding>,
@@ -122,11 +124,9 @@ impl Comparison<'_> {
     /// See [`crate::Host::verify`].
     pub(crate) fn run<'a>(&'a self, nodes: &'a [NodeId]) -> BoxFuture<'a, Result<Verification, Error>> {
         Box::pin(async move {
-            let call = MarkCall { group: self.group };
-            let mark = call_leader(self.inner, self.group, &call, self.deadline).await?;
             let mut run = Run {
                 comparison: self,
-                position: mark.position,
+                position: self.mark().await?,
                 compared: nodes.to_vec(),
                 findings: BTreeMap::new(),
                 done: Progress::default(),
@@ -139,6 +139,13 @@ impl Comparison<'_> {
                 compared: run.done,
             })
         })
+    }
+
+    async fn mark(&self) -> Result<LogPosition, Error> {
+        let call = MarkCall { group: self.group };
+        Ok(call_leader(self.inner, self.group, &call, self.deadline)
+            .await?
+            .position)
     }
 }
 
@@ -157,22 +164,56 @@ impl Run<'_> {
     async fn compare_all(&mut self) {
         let mut throttle = ByteThrottle::new(self.comparison.inner.config.verify_bytes_per_second);
         let mut from = Position::default();
+        // A new mark needs progress at the previous one, so a replica that is down is asked only once more.
+        let mut has_progress = false;
         while from != Position::end() {
-            let Some((reference, page)) = self.first_page(&from).await else {
+            let before = self.compared.clone();
+            let fetched = self.next_page(&from).await;
+            if has_progress && self.mark_again(&before).await {
+                has_progress = false;
+                continue;
+            }
+            let Some((reference, pages)) = fetched else { return };
+            let ranges = &pages[&reference].ranges;
+            let Some(end) = ranges.last().map(|range| range.end.clone()) else {
                 return;
             };
-            let ends: Vec<Position> = page.ranges.iter().map(|range| range.end.clone()).collect();
-            let Some(end) = ends.last().cloned() else { return };
-            let mut pages = self.same_page(reference, &from, ends).await;
-            let bytes = page.ranges.iter().map(|range| range.bytes).sum();
-            self.done.keys += page.ranges.iter().map(|range| range.keys).sum::<u64>();
+            let bytes = ranges.iter().map(|range| range.bytes).sum();
+            self.done.keys += ranges.iter().map(|range| range.keys).sum::<u64>();
             self.done.bytes += bytes;
-            pages.insert(reference, page);
+            has_progress = true;
             self.compare(&from, &pages).await;
             (self.comparison.progress)(self.done);
             from = end;
             throttle.consume(bytes).await;
         }
+    }
+
+    /// The next page of each replica, and the one that has defined its ranges.
+    async fn next_page(&mut self, from: &Position) -> Option<(NodeId, BTreeMap<NodeId, Page>)> {
+        let (reference, page) = self.first_page(from).await?;
+        let ends = page.ranges.iter().map(|range| range.end.clone()).collect();
+        let mut pages = self.same_page(reference, from, ends).await;
+        pages.insert(reference, page);
+        Some((reference, pages))
+    }
+
+    /// Readmits those of these replicas that could not be compared, at a new mark. Returns whether it did.
+    async fn mark_again(&mut self, before: &[NodeId]) -> bool {
+        let is_missed = |node: &&NodeId| matches!(self.findings.get(node), Some(Finding::NotCompared { .. }));
+        let missed: Vec<NodeId> = before.iter().filter(is_missed).copied().collect();
+        if missed.is_empty() {
+            return false;
+        }
+        let Ok(position) = self.comparison.mark().await else {
+            return false;
+        };
+        self.position = position;
+        for node in missed {
+            self.findings.remove(&node);
+            self.compared.push(node);
+        }
+        true
     }
 
     /// The next page of any replica that can still be compared, split into ranges.

@@ -152,6 +152,44 @@ async fn unreachable_replica_is_not_reported_equal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_comparison_continues_at_a_new_mark_after_a_purge() {
+    // A page has 16 ranges of 1 MiB, and the throttle pauses for two seconds after the second one.
+    const VALUES: u8 = 34;
+    let config = HostConfig {
+        verify_bytes_per_second: 8 << 20,
+        ..no_auto_snapshots()
+    };
+    let cluster = Cluster::voting(3, config).await;
+    let leader = &cluster.nodes[cluster.leader().await];
+    wait_until_applied(&cluster).await;
+    for node in &cluster.nodes {
+        for number in 0..VALUES {
+            let value = Record::Plain(vec![number; 1 << 20]);
+            node.tamper(Change::Put(Key::Plain(vec![number]), value));
+        }
+    }
+    let before = leader.status().applied_index.unwrap();
+    let nodes: Vec<NodeId> = cluster.nodes.iter().map(|node| node.peer.node).collect();
+    let has_page = tokio::sync::Notify::new();
+    let comparison = leader
+        .host()
+        .verify(GROUP, &nodes, deadline(), |_| has_page.notify_one());
+    let purge = async {
+        has_page.notified().await;
+        leader
+            .host()
+            .reclaim_state(GROUP, deadline().into())
+            .await
+            .unwrap();
+    };
+    let (result, ()) = tokio::join!(comparison, purge);
+    let result = result.unwrap();
+    assert_eq!(result.replicas, equal(1..=3));
+    assert_eq!(result.position.index, before + 2);
+    assert_eq!(result.compared.bytes >> 20, u64::from(VALUES));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn marks_in_the_log_are_applied_again_after_a_restart_and_skipped_by_a_snapshot() {
     let mut cluster = Cluster::voting(3, config()).await;
     let offline = cluster.follower().await;
