@@ -192,6 +192,7 @@ pub enum Key {
     /// Data: a note about a dead letter or its replay: start of its time bucket, id.
     Receipt(Timestamp, Digest),
     /// Data: marks a view that was created at cluster version 3 or has been converted since. Its tiles of all widths are usable.
+    /// See also [`crate::catalog::load::NO_ROWS`].
     Columnar(ViewId),
     /// Data: the slots that the group owns, if it has been part of a split.
     Shard,
@@ -322,6 +323,19 @@ impl Key {
         }
     }
 
+    /// The view whose rows, events or tiles the key has.
+    pub const fn view_of_rows(&self) -> Option<ViewId> {
+        match self {
+            Self::Latest(_, view)
+            | Self::History(_, view, _)
+            | Self::Tile(_, view, ..)
+            | Self::Replaced(_, view, _)
+            | Self::Event(_, view, _)
+            | Self::Replacement(_, view) => Some(*view),
+            _ => None,
+        }
+    }
+
     /// The first key of a run's metric points.
     pub const fn first_point(run: String) -> Self {
         Self::RunPoint(run, String::new(), (Timestamp::MIN, i64::MIN, MetricValue::MIN))
@@ -335,6 +349,11 @@ impl Key {
     /// The key of the log index at which a root group last learned of an erasure in a project.
     pub fn last_erasure(project: &str) -> Self {
         Self::LastNumber(format!("erasure/{project}"))
+    }
+
+    /// Like [`Self::last_erasure`], for the erasures that have filtered the running builds.
+    pub fn last_filtered_erasure(project: &str) -> Self {
+        Self::LastNumber(format!("filtered erasure/{project}"))
     }
 
     /// The key of an object's last version number.

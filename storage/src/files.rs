@@ -27,6 +27,15 @@ pub(crate) fn compress_after_level0(options: &mut rocksdb::Options) {
     options.set_compression_per_level(&[None, Lz4]);
 }
 
+/// Options whose compactions end a file with each group, so that a purge leaves the other groups' files as they are.
+///
+/// The binding has no setter for this. Call it first, because the copy that is made here would not keep an environment alive.
+pub(crate) fn options_with_files_by_group() -> rocksdb::Options {
+    let partitioner = "sst_partitioner_factory={id=SstPartitionerFixedPrefixFactory;length=8}";
+    let options = rocksdb::Options::default().get_options_from_string(partitioner);
+    options.expect("valid RocksDB option")
+}
+
 /// Compaction options that physically remove all deleted data in a range.
 pub(crate) fn full_compaction_options() -> rocksdb::CompactOptions {
     let mut options = rocksdb::CompactOptions::default();

@@ -7,12 +7,14 @@ pub mod memcomparable;
 
 mod decode;
 mod encode;
+mod ranges;
 
 use covey_state::Timestamp;
 
 pub use decode::decode;
 pub use encode::encode;
 pub(crate) use encode::{history_start, latest};
+pub(crate) use ranges::{entity_ranges, small_record_ranges};
 
 /// Extracts the timestamp from an encoded key that ends with one.
 pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {

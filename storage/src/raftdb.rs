@@ -306,7 +306,7 @@ fn open_options(config: &RaftDbConfig) -> Options {
     blocks.set_block_cache(&Cache::new_lru_cache(config.block_cache_bytes));
     blocks.set_cache_index_and_filter_blocks(true);
     blocks.set_pin_l0_filter_and_index_blocks_in_cache(true);
-    let mut options = Options::default();
+    let mut options = files::options_with_files_by_group();
     options.set_block_based_table_factory(&blocks);
     options.set_max_open_files(footprint::open_files(config.open_files_max));
     options.create_if_missing(true);

@@ -11,7 +11,10 @@ mod compaction;
 mod control_feed;
 mod cursor;
 mod derived;
+mod dropped;
+mod erased_keys;
 mod export;
+mod file_sizes;
 mod group;
 mod group_locks;
 mod hot_cache;
@@ -48,6 +51,8 @@ use crate::footprint::{self, StoreMemory};
 use crate::rewrite::Rewrite;
 use crate::wal::{self, ZeroedRegion};
 use control_feed::ControlFeed;
+use dropped::DroppedViews;
+use erased_keys::ErasedKeys;
 use group_locks::GroupLocks;
 use hot_cache::{HotCache, HotCacheView};
 use layout::{Marker, TABLES, table_name};
@@ -79,6 +84,8 @@ pub struct StateDbConfig {
     pub hot_bytes: usize,
     /// Memtable size in bytes. A flush also starts when all memtables total four times this.
     pub memtable_bytes: usize,
+    /// The largest file size at which a compaction starts a new file.
+    pub table_file_bytes: u64,
     /// File size at which an export starts a new file.
     pub export_file_bytes: u64,
     /// Maximum number of open table files. Others are opened on demand.
@@ -93,6 +100,7 @@ impl Default for StateDbConfig {
             block_cache_bytes: 256 << 20,
             hot_bytes: 32 << 20,
             memtable_bytes: 32 << 20,
+            table_file_bytes: 64 << 20,
             export_file_bytes: 64 << 20,
             open_files_max: 256,
             encryption: Encryption::default(),
@@ -117,6 +125,13 @@ struct Shared {
     syncs: AtomicU64,
     /// The rows that compactions drop.
     expired: Arc<RetentionFilter>,
+    /// The rows of replaced and deleted views, which compactions also drop.
+    dropped: Arc<DroppedViews>,
+    /// For each group, its deleted bytes when the size of its dropped rows was estimated, and that size.
+    dropped_bytes: Mutex<BTreeMap<GroupId, (u64, u64)>>,
+    erased_keys: ErasedKeys,
+    /// The size of new files, for the tables that have grown.
+    file_sizes: Mutex<BTreeMap<covey_state::key::Table, u64>>,
     hot: Arc<HotCache>,
     row_feeds: RowFeeds,
     derived: DerivedFiles,
@@ -139,6 +154,7 @@ impl StateDb {
         files::sync_dir(path)?;
         let shared = Shared::new(db, expired, config, staging);
         install::finish_interrupted(&shared)?;
+        shared.fit_file_sizes();
         // Callers read these markers when opening groups. A corrupt marker means a corrupt database, so detect it here.
         layout::markers(&shared.db, Marker::Applied)?;
         Ok(Self(Arc::new(shared)))
@@ -203,11 +219,12 @@ impl StateDb {
         }
     }
 
-    /// Lets compactions drop expired rows. Call this periodically, since expiry follows each group's clock.
+    /// Lets compactions drop expired and dropped rows. Call this periodically, since expiry follows each group's clock.
     pub fn refresh_retention(&self) -> Result<(), Error> {
         for group in self.groups()? {
             let cutoffs = self.0.view(group).retention_cutoffs()?;
             self.0.expired.update(group, cutoffs);
+            self.group(group).refresh_dropped()?;
         }
         Ok(())
     }
@@ -220,6 +237,8 @@ impl StateDb {
 
     /// Makes everything applied so far durable. Call it before a log is purged.
     pub fn flush(&self) -> Result<(), Error> {
+        // Syncs follow the volume of the writes.
+        self.0.fit_file_sizes();
         fault!("statedb::before_flush");
         self.0
             .db
@@ -246,6 +265,10 @@ impl Shared {
             group_locks: GroupLocks::default(),
             copy_locks: GroupLocks::default(),
             syncs: AtomicU64::new(0),
+            dropped: Arc::clone(&expired.dropped),
+            dropped_bytes: Mutex::default(),
+            erased_keys: ErasedKeys::default(),
+            file_sizes: Mutex::default(),
             expired,
             scan_hints: Mutex::default(),
             stopped: AtomicBool::new(false),

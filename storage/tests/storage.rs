@@ -15,6 +15,7 @@ mod log_corruption;
 mod log_crash;
 mod log_rewrite;
 mod log_sizes;
+mod purge;
 mod raftdb;
 mod range_checksums;
 pub(crate) mod sample;

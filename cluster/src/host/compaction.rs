@@ -36,7 +36,7 @@ impl Host {
     }
 
     /// Purges the local log up to `through` and compacts the group's files to remove all data deleted by then. A member that
-    /// still needs those entries gets a snapshot. Takes as long as rewriting the group.
+    /// still needs those entries gets a snapshot. Takes at most as long as rewriting the group.
     ///
     /// # Errors
     /// [`Error::NotHosted`] when there is no local replica, [`Error::Deadline`] when the purge times out or an older view stays
@@ -66,7 +66,11 @@ impl Host {
             let state = self.inner.stores.statedb.group(group);
             // An erasure cannot delete the hidden leftovers of a split.
             let purging = state.clone();
-            run_rewrite(group, move || purging.finish_purge()).await?;
+            run_rewrite(group, move || {
+                purging.finish_purge()?;
+                purging.refresh_dropped()
+            })
+            .await?;
             self.wait_for_older_views(group, deadline).await?;
             run_rewrite(group, move || {
                 log.compact()?;
@@ -131,7 +135,12 @@ impl Host {
         Box::pin(async move {
             let state = self.inner.stores.statedb.group(group);
             let reading = state.clone();
-            let deleted = run_rewrite(group, move || reading.deleted()).await?;
+            let read = move || {
+                let deleted = reading.deleted()?;
+                reading.refresh_dropped()?;
+                Ok(deleted)
+            };
+            let deleted = run_rewrite(group, read).await?;
             self.wait_for_older_views(group, deadline).await?;
             run_rewrite(group, move || state.reclaim(deleted)).await
         })

@@ -574,8 +574,11 @@ impl Features for FeaturesApi {
         &self,
         request: Request<v1::EraseEntitiesRequest>,
     ) -> Result<Response<v1::EraseEntitiesReply>, Status> {
-        self.erase(request.map(|it| it.entities), erasure::Options::default())
-            .await
+        let options = erasure::Options {
+            defer_purge: request.get_ref().defer_purge,
+            ..erasure::Options::default()
+        };
+        self.erase(request.map(|it| it.entities), options).await
     }
 
     async fn erase_and_rewrite(
@@ -585,6 +588,7 @@ impl Features for FeaturesApi {
         let options = erasure::Options {
             dry_run: false,
             rewrite_datasets: true,
+            defer_purge: request.get_ref().defer_purge,
         };
         self.erase(request.map(|it| it.entities), options).await
     }
@@ -596,6 +600,7 @@ impl Features for FeaturesApi {
         let options = erasure::Options {
             dry_run: true,
             rewrite_datasets: request.get_ref().rewrite_datasets,
+            defer_purge: false,
         };
         self.erase(request.map(|it| it.entities), options).await
     }

@@ -9,6 +9,7 @@ mod default_label;
 mod destination;
 mod examples;
 mod file_spine;
+mod filtering;
 mod gather;
 mod grid_spine;
 mod inputs;
@@ -23,6 +24,7 @@ mod rebuild;
 mod registration;
 mod rewrite;
 mod row_filter;
+pub mod row_search;
 mod served_spine;
 mod shuffle;
 mod slice;
@@ -49,7 +51,7 @@ use inputs::BuildInputs;
 pub use inputs::BuildOptions;
 pub use memory::run_parts_max;
 pub use rebuild::{for_model, verify};
-pub use registration::is_erased_since;
+pub use registration::{expected_manifest, is_erased_since};
 pub use rewrite::{Removal, RowMask, without_rows};
 use tokio::time::Instant;
 
@@ -134,6 +136,29 @@ pub fn manifest<'a>(
             _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
         }
     })
+}
+
+/// Like [`manifest`], but follows the versions that erasures have derived from it.
+async fn newest_successor(
+    ctx: &Context,
+    caller: &Caller,
+    name: &str,
+    version: u64,
+) -> Result<DatasetManifest, Failure> {
+    let failure = match manifest(ctx, caller, name, Some(version)).await {
+        Err(erased @ Failure::Rejected(_)) => erased,
+        result => return result,
+    };
+    let mut erased = version;
+    for later in list(ctx, caller, name).await? {
+        if later.rewritten.is_some_and(|it| it.from == erased) {
+            if later.erased_at.is_none() {
+                return Ok(later);
+            }
+            erased = later.version;
+        }
+    }
+    Err(failure)
 }
 
 /// The manifest of the newest version, even if its file was erased. For callers that need only the definition.

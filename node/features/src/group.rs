@@ -52,8 +52,8 @@ pub use peer::serve;
 pub use replicas::{run_queries, run_query};
 pub use spine::{SpinePage, SpineRow, SpineRows};
 pub use traces::{
-    EventMatches, EventScan, KeyLayout, KeyMatches, KeyScan, Search, TraceMatches, key_text, key_to_string,
-    logged_events,
+    EventMatches, EventScan, FeatureValues, KeyLayout, KeyMatches, KeyScan, MissingValues, Search,
+    TraceMatches, ValueScan, key_text, key_to_string, logged_events, value_texts,
 };
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 
@@ -240,7 +240,7 @@ fn execute_query(
     reserve: ReserveMemory<'_>,
 ) -> Result<Reply, Fault> {
     for id in query.views() {
-        if RetiredState::of(view, id)? == Some(RetiredState::Cleared) {
+        if !RetiredState::is_readable(view, id)? {
             return Err(Failure::unavailable("a view that was replaced or deleted while it was read").into());
         }
     }

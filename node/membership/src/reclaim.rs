@@ -77,7 +77,10 @@ async fn reclaim_if_due(context: &Context, group: GroupId) -> Result<(), Failure
         reclaim_log(context, group, deleted).await?;
     }
     let bytes = state.bytes_in_files();
-    let unreclaimed = state.unreclaimed_bytes()?;
+    // Ordinary compactions remove the dropped rows of a group that is not worth one of its own.
+    let measure = move || state.refresh_dropped().and_then(|()| state.unreclaimed_bytes());
+    let unreclaimed = covey_runtime::blocking::spawn(measure).await;
+    let unreclaimed = unreclaimed.map_err(|error| Failure::internal("measuring deleted rows", error))??;
     if is_full || bytes <= SMALL_GROUP_BYTES || unreclaimed >= bytes / DELETED_FRACTION {
         reclaim_state(context, group).await?;
     }

@@ -12,8 +12,9 @@
 //! since; anything that may still hold the entities' data is reported.
 
 mod batches;
-mod columns;
+mod builds;
 mod contents;
+mod copies;
 mod datasets;
 mod event_log;
 mod examples;
@@ -52,6 +53,10 @@ use covey_state::{ClusterFeature, ClusterVersion, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
+use builds::Builds;
+use copies::Copies;
+use datasets::DatasetFindings;
+use event_log::ErasedEvents;
 use lineage::Lineage;
 use report::Report;
 use target::Target;
@@ -68,6 +73,8 @@ pub struct Options {
     pub dry_run: bool,
     /// Whether an affected training set gets a new version without the entities' rows.
     pub rewrite_datasets: bool,
+    /// Whether to leave the purge to each node's schedule.
+    pub defer_purge: bool,
 }
 
 /// Whether a file contains one of the entities.
@@ -95,6 +102,12 @@ struct Run<'a> {
     visibility: Option<&'a Visibility>,
     /// Whether it repeats a listed erasure. The groups that it skips then have that erasure or get their own repetition, and are not down.
     is_repetition: bool,
+    /// The events of stored streams that refer to the entities.
+    events: Vec<ErasedEvents>,
+    /// Their values in the features of other entities.
+    copies: Copies,
+    /// Whether all these events have left their streams.
+    has_erased_events: bool,
 }
 
 /// Erases the entities that have these join keys, one in each row: those of the caller's project, or of all if the request covers
@@ -122,10 +135,10 @@ pub fn erase<'a>(
             ..Run::new(ctx, caller, &catalog, &target).await?
         };
         if options.dry_run || !run.is_v3() {
-            return erase_everywhere(&run).await;
+            return erase_everywhere(run).await;
         }
         let hashes = suppression::record(ctx, caller, &catalog, &target, SuppressionLevel::Sources).await?;
-        let reply = erase_everywhere(&run).await?;
+        let reply = erase_everywhere(run).await?;
         check_covered(caller)?;
         suppression::complete(ctx, caller, &catalog, &hashes).await?;
         Ok(reply)
@@ -192,33 +205,16 @@ async fn erase_listed(
         is_repetition: true,
         ..Run::new(ctx, caller, &catalog, &target).await?
     };
-    erase_everywhere(&run).await
+    erase_everywhere(run).await
 }
 
-async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
+async fn erase_everywhere(mut run: Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
     let mut report = Report::default();
-    related::report(run, &mut report).await?;
-    let (own_streams, other_streams) = streams::covered(run);
-    let events = event_log::find(run).await?;
-    let lost = streams::LostEvents::suppress(run, &mut report).await?;
-    streams::erase(run, own_streams, &lost, &mut report).await?;
-    // Erase rows first, so that no later prediction or training set uses them.
-    records::erase_rows(run, &mut report).await?;
-    skipped::erase(run, &mut report).await?;
-    // Nodes buffer their newest predictions for a few seconds.
-    covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
-    let deployments = predictions::erase(run, &events, &mut report).await?;
-    records::erase_receipts(run, &events, &mut report).await?;
-    jobs::notify_builds(run).await?;
-    // Listed before the training sets, so that a build that ends in between is found as one or the other.
-    jobs::report_builds(run, &mut report).await?;
-    let sets = datasets::erase(run, &mut report).await?;
-    event_log::report_datasets(run, &deployments, &sets, &mut report).await?;
-    if !other_streams.is_empty() {
-        // The search of a training set reads the events of its spine.
-        streams::erase(run, other_streams, &lost, &mut report).await?;
-        jobs::notify_builds(run).await?;
-    }
+    related::report(&run, &mut report).await?;
+    run.events = event_log::find(&run).await?;
+    run.copies = Copies::find(&run).await?;
+    let sets = erase_data(&mut run, &mut report).await?;
+    let run = &run;
     let batches = batches::erase(run, &sets, &mut report).await?;
     exports::report(run, &sets, &batches, &mut report).await?;
     // Likewise listed before the models.
@@ -236,10 +232,56 @@ async fn erase_everywhere(run: &Run<'_>) -> Result<v1::EraseEntitiesReply, Failu
     }
     let nodes = if run.options.dry_run {
         Vec::new()
+    } else if run.options.defer_purge {
+        purge::deferred(run.ctx)
     } else {
         purge::purge_cluster(run.ctx, &run.node_caller(), report.positions()).await
     };
     Ok(report.into_reply(nodes))
+}
+
+/// Erases the events, rows, predictions and training sets.
+async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFindings, Failure> {
+    let (own_streams, other_streams) = streams::covered(run);
+    let lost = streams::LostEvents::suppress(run, report).await?;
+    let mut builds = Builds::default();
+    let mut sets = DatasetFindings::new();
+    let has_copies = !run.copies.is_empty() && !run.options.dry_run;
+    if has_copies {
+        // A repeated erasure finds the copies only while the streams have the events.
+        covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+        predictions::erase_copies(run, report).await?;
+        if !own_streams.is_empty() {
+            builds.filter(run, report).await?;
+            datasets::erase(run, &mut sets, report).await?;
+        }
+    }
+    streams::erase(run, own_streams, &lost, report).await?;
+    // Erase rows first, so that no later prediction or training set uses them.
+    records::erase_rows(run, report).await?;
+    skipped::erase(run, report).await?;
+    // Nodes buffer their newest predictions for a few seconds.
+    covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+    let deployments = predictions::erase(run, report).await?;
+    records::erase_receipts(run, report).await?;
+    builds.filter(run, report).await?;
+    datasets::erase(run, &mut sets, report).await?;
+    event_log::report_datasets(run, &deployments, &sets, report).await?;
+    if !other_streams.is_empty() {
+        // The search of a training set reads the events of its spine.
+        streams::erase(run, other_streams, &lost, report).await?;
+        if !run.options.dry_run {
+            run.has_erased_events = true;
+            builds.filter(run, report).await?;
+            datasets::erase(run, &mut sets, report).await?;
+        }
+    }
+    if has_copies {
+        covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+    }
+    // Until now, windows could copy the values again.
+    predictions::erase_copies(run, report).await?;
+    Ok(sets)
 }
 
 fn check_cluster(version: ClusterVersion, options: Options) -> Result<(), Failure> {
@@ -276,6 +318,9 @@ impl<'a> Run<'a> {
             options: Options::default(),
             visibility: None,
             is_repetition: false,
+            events: Vec::new(),
+            copies: Copies::default(),
+            has_erased_events: false,
         })
     }
 
@@ -296,6 +341,11 @@ impl<'a> Run<'a> {
     /// Whether all nodes have the searches of cluster version 3.
     fn is_v3(&self) -> bool {
         self.catalog.version().supports(ClusterFeature::Suppression)
+    }
+
+    /// Whether all nodes have the searches and filters of cluster version 5.
+    fn is_targeted(&self) -> bool {
+        self.catalog.version().supports(ClusterFeature::TargetedErasure)
     }
 
     /// The project that owns an object.

@@ -109,6 +109,8 @@ pub struct Config {
     pub verify_every: Duration,
     /// How long an unreferenced artifact is kept; zero disables garbage collection.
     pub artifact_grace: Duration,
+    /// The interval at which the node purges the erasures that no request has purged.
+    pub purge_every: Duration,
     /// Whether the leader may serve linearizable reads from its lease.
     pub lease_reads: bool,
     /// Whether the cluster version is raised automatically once every node supports a newer one.
@@ -193,6 +195,7 @@ impl Config {
             disk_full_at: options.disk_full_at.unwrap_or(DISK_FULL_AT),
             verify_every: options.verify_every.map_or(VERIFY_INTERVAL, TimeSpan::duration),
             artifact_grace: artifact_grace(options.artifact_grace)?,
+            purge_every: purge_every(options.purge_every)?,
             lease_reads: options.lease_reads,
             finalize_upgrades: options.finalize_upgrades,
             allow_external_models: options.allow_external_models,
@@ -338,6 +341,15 @@ fn artifact_grace(given: Option<TimeSpan>) -> Result<Duration, Failure> {
         ));
     }
     Ok(grace)
+}
+
+fn purge_every(given: Option<TimeSpan>) -> Result<Duration, Failure> {
+    let interval = given.map_or(Duration::from_secs(600), TimeSpan::duration);
+    if interval < Duration::from_secs(1) {
+        let reason = format!("{interval:?} is too short; use at least 1s");
+        return Err(Failure::invalid("purge-every", reason));
+    }
+    Ok(interval)
 }
 
 #[cfg(test)]

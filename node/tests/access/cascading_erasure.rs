@@ -44,6 +44,7 @@ async fn predict(admin: &Client) {
 async fn erase(admin: &Client, person: &str, expected_left: &[&str]) -> Vec<(String, String)> {
     let request = v1::EraseEntitiesRequest {
         entities: Some(TableBuilder::default().texts("person", [person]).build()),
+        defer_purge: false,
     };
     let reply = admin
         .features()

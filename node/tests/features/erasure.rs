@@ -13,6 +13,7 @@ use crate::features::{code_and_message, column, dead_letters, read, start_with_c
 pub(crate) fn erase(origin: v1::Value) -> v1::EraseEntitiesRequest {
     v1::EraseEntitiesRequest {
         entities: Some(table([("origin", vec![origin])])),
+        defer_purge: false,
     }
 }
 
@@ -111,6 +112,7 @@ async fn no_file_of_the_node_holds_an_erased_value() {
 
     let request = v1::EraseEntitiesRequest {
         entities: Some(table([("flight_id", vec![text("a")])])),
+        defer_purge: false,
     };
     let reply = features.erase_entities(request).await.unwrap().into_inner();
     assert!(reply.nodes[0].obstacle.is_empty(), "{:?}", reply.nodes);
@@ -136,6 +138,7 @@ async fn an_erasure_without_valid_join_keys_is_rejected() {
     );
     let unknown = v1::EraseEntitiesRequest {
         entities: Some(table([("airline", vec![text("UA")])])),
+        defer_purge: false,
     };
     let status = features.erase_entities(unknown).await.unwrap_err();
     assert!(

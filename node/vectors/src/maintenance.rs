@@ -496,7 +496,7 @@ impl Index {
     /// The view's rows in the next page, and the first key after it.
     fn read_page(&self, statedb: &StateDb, load: &Load) -> Result<(Vec<Update>, Option<Key>), Failure> {
         let group = statedb.group(load.group).read();
-        if RetiredState::of(&group, self.spec.view)? == Some(RetiredState::Cleared) {
+        if !RetiredState::is_readable(&group, self.spec.view)? {
             return Err(Failure::unavailable("a view that was replaced or deleted"));
         }
         let mut updates = Vec::new();

@@ -67,3 +67,25 @@ def test_erasure_reports_a_running_build_that_may_hold_the_entity(node: covey.Cl
     assert job not in erase(node, "shop_id=1")
     node.cancel_job(job)
     assert job not in erase(node, "id=1")
+
+
+def test_a_running_build_loses_only_the_examples_of_erased_entities(node: covey.Client) -> None:
+    node.push("cards", {"id": [1, 2], "scan": [b"one", b"two"]}, event_time="2026-01-01")
+    node.push("shops", {"shop_id": [2], "size": [5]}, event_time="2026-01-01")
+    job = node.submit_dataset("slow", examples(1_000), service="cards", part_rows=1)
+    erase(node, "shop_id=2")
+    # The second card is only in the uploaded spine.
+    assert all(job in erase(node, f"id={it}") for it in (1, 999))
+    node.wait_for_job(job)
+    built = pa.table(node.dataset("slow"))
+    assert built["id"].to_pylist() == [0, *range(2, 999)]
+    assert built["cards__scan"].drop_null().to_pylist() == [b"two"]
+    with pytest.raises(covey.StateError, match="erased"):
+        node.dataset("slow", 1)
+
+
+def test_a_build_whose_examples_are_all_erased_is_withdrawn(node: covey.Client) -> None:
+    job = node.submit_dataset("slow", examples(600).assign(id=1), service="cards", part_rows=1)
+    assert job in erase(node, "id=1")
+    with pytest.raises(covey.Error, match="withdrawn, because entities were erased"):
+        node.wait_for_job(job)

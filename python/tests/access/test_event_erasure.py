@@ -278,7 +278,7 @@ def test_predictions_without_the_key_are_found_through_their_events(cluster: Clu
     assert client.erase({"id": [4]}).erased["predictions", "m"] == 1
 
 
-def test_an_erasure_withdraws_only_the_builds_of_its_project(cluster: Cluster) -> None:
+def test_builds_without_examples_of_the_entity_continue_in_every_project(cluster: Cluster) -> None:
     client = cluster.client
     client.apply(covey.Project(name="other"))
     with covey.connect(cluster.nodes[0].endpoint, project="other") as other:
@@ -288,10 +288,9 @@ def test_an_erasure_withdraws_only_the_builds_of_its_project(cluster: Cluster) -
             it.submit_dataset("slow", examples(1_000), service="shops", part_rows=1) for it in (client, other)
         )
         client.erase({"card": ["gone"]})
-        with pytest.raises(covey.Error, match="erased"):
-            client.wait_for_job(own)
-        other.wait_for_job(foreign)
-        assert len(other.dataset("slow")) == 1_000
+        for project, job in ((client, own), (other, foreign)):
+            project.wait_for_job(job)
+            assert len(project.dataset("slow", 1)) == 1_000
 
 
 def test_commands_name_an_erasure_as_the_cause(cluster: Cluster) -> None:

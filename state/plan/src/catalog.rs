@@ -19,6 +19,7 @@ mod vector_index;
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::access::project::local_name;
+use covey_state::catalog::load::NO_ROWS;
 use covey_state::catalog::{
     Annotations, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, ViewSelection,
 };
@@ -335,12 +336,21 @@ pub(crate) fn install_schema(draft: &mut Draft<'_>, schema: &InstalledView) -> P
         match existing {
             _ if draft.version.lacks(ClusterFeature::Revisions) => {}
             Some(existing) => backfill::begin(draft, &existing, schema)?,
-            None => draft.put(Key::Columnar(schema.id), Record::Marker),
+            None => draft.put(Key::Columnar(schema.id), first_marker(draft)),
         }
         draft.put(head, version);
     }
     draft.put(key, schema.clone());
     Ok(CommandOutput::Done)
+}
+
+/// The record under [`Key::Columnar`] for a new id.
+fn first_marker(draft: &Draft<'_>) -> Record {
+    if draft.version.supports(ClusterFeature::DroppedRows) {
+        NO_ROWS
+    } else {
+        Record::Marker
+    }
 }
 
 /// Rejects views of different projects whose features would have the same prefix.

@@ -308,6 +308,7 @@ impl<'a> Draft<'a> {
             deleted: deleted.or(clock.deleted),
             next_due: clock.next_due.min(self.next_due),
             erased: if self.erases { self.position.index } else { clock.erased },
+            has_discarded: clock.has_discarded && !self.erases,
             is_fenced: self.fence.unwrap_or(clock.is_fenced),
             has_suppressions: self.has_suppressions,
             ..clock

@@ -81,6 +81,7 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
     let outcome = match validated.and_then(|()| decide_within_regions(&mut draft, request)) {
         Ok(output) => {
             stored_rows::count(&mut draft, request, output.fragment().1)?;
+            load::note_rows(&mut draft)?;
             Ok(output)
         }
         // The sender routes the rows again under the same id, which must still be new then.
@@ -98,7 +99,8 @@ pub fn plan(view: &dyn StateReader, position: Position, request: &Request) -> Re
         Err(PlanError::Fault(fault)) => return Err(fault),
     };
     erase::note_unscoped(&mut draft, &before);
-    let clock = requests::record_outcome(&mut draft, before, request, &outcome)?;
+    let mut clock = requests::record_outcome(&mut draft, before, request, &outcome)?;
+    clock.has_discarded |= erase::discards(&draft, &before, &request.command, outcome.is_err());
     Ok(Decision {
         outcome,
         changes: draft.into_changes(clock),

@@ -1,12 +1,13 @@
 //! Bulk loads, which atomically replace all rows of a view.
 //!
 //! A load stages its rows under a new view id that is not yet read. One control group entry switches the view to that id; the old
-//! id is then closed to pushes and its rows are deleted.
+//! id is then closed to pushes and its rows are dropped: each replica's compactions remove them, at different times.
 //!
 //! Invariants: a read sees all rows from before a load or all from after it; a view lists every id that may still have rows, so
-//! that erasure finds them.
+//! that erasure finds them; no decision depends on a dropped row.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ use crate::record::Record;
 pub const CLEAR_BATCH_MAX: usize = 256;
 /// Maximum number of retired ids per view awaiting cleanup.
 pub const RETIRED_MAX: usize = 16;
+/// The record under [`Key::Columnar`] until a group has a row under the id. Since cluster version 5.
+pub const NO_ROWS: Record = Record::Number(0);
 
 /// A view's bulk load state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Encode, Decode)]
@@ -65,6 +68,9 @@ pub enum LoadCommand {
         #[n(0)] ViewId,
         #[cbor(n(1), with = "crate::machine::packed")] Vec<EntityKey>,
     ),
+    /// Data: closes an id, makes it unreadable and leaves its rows to compactions. Needs cluster version 5.
+    #[n(6)]
+    Drop(#[n(0)] ViewId),
 }
 
 /// The state of a retired id's rows in a data group. The discriminants are persisted.
@@ -74,17 +80,49 @@ pub enum RetiredState {
     Closed = 0,
     /// Some or all are gone.
     Cleared = 1,
+    /// Each replica may still have any of them.
+    Dropped = 2,
 }
 
 impl RetiredState {
     /// The state of an id in a group; `None` if it is in use.
     pub fn of(group: &dyn StateReader, id: ViewId) -> Result<Option<Self>, Fault> {
         let number = group.get(&Key::Retired(id))?.map(u64::try_from).transpose()?;
-        Ok(number.map(
-            |number| {
-                if number == Self::Closed as u64 { Self::Closed } else { Self::Cleared }
-            },
-        ))
+        Ok(number.map(Self::from_number))
+    }
+
+    /// The state with this persisted number.
+    pub const fn from_number(number: u64) -> Self {
+        match number {
+            0 => Self::Closed,
+            2 => Self::Dropped,
+            _ => Self::Cleared,
+        }
+    }
+
+    /// Whether a group still has all rows under an id.
+    pub fn is_readable(group: &dyn StateReader, id: ViewId) -> Result<bool, Fault> {
+        Ok(matches!(Self::of(group, id)?, None | Some(Self::Closed)))
+    }
+
+    /// Whether a group has dropped the rows under an id.
+    pub fn is_dropped(group: &dyn StateReader, id: ViewId) -> Result<bool, Fault> {
+        Ok(Self::of(group, id)? == Some(Self::Dropped))
+    }
+
+    /// The ids whose rows a group has dropped.
+    pub fn dropped_ids(group: &dyn StateReader) -> Result<BTreeSet<ViewId>, Fault> {
+        let mut ids = BTreeSet::new();
+        group.scan(&Key::Retired(ViewId::new(0)), &mut |key, record| {
+            let Key::Retired(id) = key else {
+                return ControlFlow::Break(());
+            };
+            if record == Self::Dropped.into() {
+                ids.insert(id);
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(ids)
     }
 }
 
@@ -101,7 +139,7 @@ impl LoadCommand {
             Self::Begin(name) | Self::Switch(name, ..) | Self::Abandon(name, _) | Self::Forget(name, _) => {
                 Some(name)
             }
-            Self::Close(_) | Self::Clear(..) => None,
+            Self::Close(_) | Self::Clear(..) | Self::Drop(_) => None,
         }
     }
 }

@@ -240,9 +240,11 @@ fn traced_push(rows: &TracedPush) -> Facts<'_> {
 
 #[rustfmt::skip]
 fn finished_build(build: &RegisterBuild) -> Facts<'_> {
-    let RegisterBuild { id: _, epoch: _, manifest, checkpoint: _ } = build;
-    let version = DatasetBuilds.since().max(definitions::dataset(manifest).version);
-    facts(version, write("register dataset").on(Dataset, &manifest.spec.name), Files(dataset_files(manifest)))
+    let RegisterBuild { id: _, epoch: _, manifest, checkpoint: _, filtered } = build;
+    let feature = if filtered.is_some() { TargetedErasure } else { DatasetBuilds };
+    let version = feature.since().max(definitions::dataset(manifest).version);
+    let result = filtered.as_ref().and_then(|it| it.successor.as_ref()).unwrap_or(manifest);
+    facts(version, write("register dataset").on(Dataset, &manifest.spec.name), Files(dataset_files(result)))
 }
 
 #[rustfmt::skip]

@@ -4,6 +4,7 @@
 //! entry never scans. Records that are already gone are ignored, so the request is safe to retry.
 
 pub mod files;
+pub mod kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::entity::EntityKey;
 use crate::id::{GroupId, Timestamp, ViewId};
+use crate::jobs::build_filter::BuildFilter;
 use crate::jobs::dataset::DatasetManifest;
 use crate::key::Key;
 use crate::row::RowVersion;
@@ -161,6 +163,22 @@ pub enum Erasure {
         /// The versions, by event ID.
         #[cbor(n(2), with = "crate::machine::packed")]
         versions: BTreeMap<EntityKey, BTreeSet<RowVersion>>,
+    },
+    /// Like [`Self::Notice`], from an erasure that has filtered the running builds. It sets [`Key::last_filtered_erasure`]. Needs cluster
+    /// version 5.
+    #[n(27)]
+    FilteredNotice {
+        #[n(0)]
+        projects: BTreeSet<String>,
+    },
+    /// Examples of a training set build, unless it has registered its result. Needs cluster version 5.
+    #[n(28)]
+    Build {
+        /// The job.
+        #[n(0)]
+        id: String,
+        #[n(1)]
+        filters: Vec<BuildFilter>,
     },
 }
 

@@ -9,6 +9,7 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::id::{NodeId, Timestamp};
+use crate::jobs::build_filter::BuildFilter;
 use crate::jobs::custom_job::Program;
 use crate::jobs::dataset::{DatasetManifest, DatasetPart, DatasetSpec, PinnedInputs};
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
@@ -107,6 +108,9 @@ pub struct DatasetBuild {
     /// Warnings about the examples.
     #[n(5)]
     pub warnings: Vec<String>,
+    /// What erasures require of its result, in their order. They are dropped when the job ends. Since cluster version 5.
+    #[cbor(n(6), skip_if = "Vec::is_empty")]
+    pub filters: Vec<BuildFilter>,
 }
 
 impl DatasetBuild {
@@ -135,6 +139,24 @@ pub struct RegisterBuild {
     /// Replaces the checkpoint, so that it no longer lists the chunks that the version now owns.
     #[cbor(n(3), with = "minicbor::bytes")]
     pub checkpoint: Vec<u8>,
+    /// The result of the build's filters, if it has any. Since cluster version 5.
+    #[n(4)]
+    #[serde(skip)]
+    pub filtered: Option<Filtered>,
+}
+
+/// The result of a build's filters.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct Filtered {
+    /// The number of filters that were applied.
+    #[n(0)]
+    pub filters: u64,
+    /// Whether they matched. The version is then registered as erased.
+    #[n(1)]
+    pub is_erased: bool,
+    /// The next version, which has the remaining examples and is the build's result.
+    #[n(2)]
+    pub successor: Option<DatasetManifest>,
 }
 
 /// Ends a batch prediction whose result can also be read as several files.

@@ -48,6 +48,11 @@ pub struct GroupClock {
     #[n(8)]
     #[serde(skip)]
     pub deleted: Option<Deleted>,
+    /// Whether rows were rejected or dead letters were deleted since the last erasure. Since cluster version 5.
+    #[n(9)]
+    #[cbor(skip_if = "crate::machine::request::is_false")]
+    #[serde(skip)]
+    pub has_discarded: bool,
 }
 
 /// The bulk deletions of a group so far.
@@ -87,7 +92,15 @@ impl GroupClock {
             is_fenced: false,
             has_suppressions: false,
             deleted: None,
+            has_discarded: false,
         }
+    }
+
+    /// Whether the group's log or files may hold rows that its state lacks, and that no erasure has purged.
+    pub fn may_have_remnants(&self) -> bool {
+        self.has_discarded
+            || self.deleted.is_some_and(|it| it.index > self.erased)
+            || self.version.lacks(ClusterFeature::TargetedErasure)
     }
 }
 

@@ -32,6 +32,13 @@ pub(crate) fn history_start(prefix: Vec<u8>, (key, view): (&EntityKey, ViewId)) 
     out.finish()
 }
 
+/// The start of an entity's keys of one kind.
+pub(super) fn entity_start(prefix: Vec<u8>, kind: u8, key: &EntityKey) -> Vec<u8> {
+    let mut out = Writer::with_prefix(prefix);
+    entity(out.u8(kind), key);
+    out.finish()
+}
+
 #[rustfmt::skip]
 fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
     match key {

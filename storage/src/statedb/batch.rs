@@ -20,6 +20,7 @@ use covey_state::{Change, ClusterVersion, Fault, GroupId, Key, Record, StateRead
 use parking_lot::{Mutex, MutexGuard};
 use rocksdb::WriteBatch;
 
+use super::erased_keys::ErasingEntry;
 use super::hot_cache::{HotWriteGuard, may_be_hot};
 use super::layout::{self, Marker};
 use super::scan_hints::ScanHints;
@@ -52,6 +53,12 @@ pub struct GroupBatch {
     shard: Option<Box<ShardState>>,
     /// Whether a staged cut leaves this node without the child.
     skips_child: bool,
+    /// The group's last erasing entry before the next staged change; `None` until it is needed.
+    last_erasure: Option<u64>,
+    /// The staged entries that erase.
+    erasing: Vec<ErasingEntry>,
+    /// Whether the last of those is the entry whose changes are being staged.
+    is_erasing: bool,
 }
 
 /// A stored key with its table.
@@ -78,11 +85,15 @@ impl GroupBatch {
             version: None,
             shard: None,
             skips_child: false,
+            last_erasure: None,
+            erasing: Vec::new(),
+            is_erasing: false,
         }
     }
 
     /// Stages a change. Later changes of the same key replace earlier ones.
     pub fn stage(&mut self, change: Change) {
+        self.note_erased(&change);
         let (key, record) = match &change {
             Change::Put(key, record) => (key, Some(record)),
             Change::Delete(key) => (key, None),
@@ -101,6 +112,32 @@ impl GroupBatch {
             may_be_hot: may_be_hot(key),
         };
         self.staged.insert(table_key, staged);
+    }
+
+    /// Collects the keys of erasing entries. Every entry begins with its clock.
+    fn note_erased(&mut self, change: &Change) {
+        match change {
+            Change::Put(Key::Clock, Record::Clock(clock)) if clock.erased > 0 => {
+                let previous = *self.last_erasure.get_or_insert_with(|| {
+                    let stored = self.base.get(&Key::Clock).ok().flatten();
+                    stored
+                        .and_then(|it| GroupClock::try_from(it).ok())
+                        .map_or(0, |it| it.erased)
+                });
+                self.last_erasure = Some(clock.erased);
+                self.is_erasing = clock.erased > previous;
+                if self.is_erasing {
+                    self.erasing.push(ErasingEntry::new(clock.erased, previous));
+                }
+            }
+            Change::Put(key, _) | Change::Delete(key) | Change::DeleteRange(key, _) => {
+                if self.is_erasing
+                    && let Some(entry) = self.erasing.last_mut()
+                {
+                    entry.add(key);
+                }
+            }
+        }
     }
 
     fn table_key(&self, key: &Key) -> TableKey {
@@ -173,7 +210,9 @@ impl GroupBatch {
 
     /// Atomically writes the staged changes and the `applied` marker. The write survives a process crash, but only
     /// [`super::StateDb::flush`] syncs it. Fails if the group was erased after its state was opened.
-    pub fn commit(self, applied: Bytes) -> Result<(), Error> {
+    pub fn commit(mut self, applied: Bytes) -> Result<(), Error> {
+        let erasing = std::mem::take(&mut self.erasing);
+        self.shared.erased_keys.record(self.group, erasing);
         let records = self.staged_from((Table::Records, Vec::new())).map(|(key, _)| key);
         let keys = self.cleared.is_empty().then_some(records);
         let _feed = self.shared.control_feed.begin_write(self.group, keys);

@@ -2,13 +2,14 @@
 //!
 //! A deleted record stays on disk until it is compacted, which may never happen under light write load. Compaction is therefore
 //! forced after erasing entities, or a whole group whose replica moved to another node. It also evicts the group's hot records,
-//! and deletes the derived files.
+//! and deletes the derived files. If the erased keys are known, only the files that can hold them are rewritten.
 //!
 //! Invariant: a group counts as compacted only if its files were written after the deletion.
 
 use covey_state::GroupId;
-use rocksdb::{ReadOptions, WriteBatch};
+use rocksdb::{Range, ReadOptions, WriteBatch};
 
+use super::erased_keys::KeyRange;
 use super::layout::{self, Marker, TABLES};
 use super::{Shared, StateDb, family};
 use crate::error::Error;
@@ -29,7 +30,7 @@ impl StateDb {
 
     /// Rewrites the files that hold data of an erased group. The group may since have been re-created.
     pub fn compact_erased(&self, group: GroupId) -> Result<(), Error> {
-        rewrite(&self.0, group, None)
+        rewrite(&self.0, group, None, whole(group))
     }
 
     /// Rewrites all files encrypted with an old data key, until `should_continue` returns false.
@@ -61,7 +62,13 @@ impl StateDb {
 
     /// Whether a view older than this sequence number is open. Data visible to it survives compaction, even if deleted.
     pub fn has_view_before(&self, sequence: u64) -> bool {
-        let oldest = self.0.db.property_int_value(OLDEST_SNAPSHOT).ok().flatten();
+        self.0.has_view_before(sequence)
+    }
+}
+
+impl Shared {
+    pub(super) fn has_view_before(&self, sequence: u64) -> bool {
+        let oldest = self.db.property_int_value(OLDEST_SNAPSHOT).ok().flatten();
         oldest.is_some_and(|oldest| oldest > 0 && oldest < sequence)
     }
 }
@@ -75,15 +82,36 @@ pub(super) fn compacted_through(shared: &Shared, group: GroupId) -> Result<u64, 
 }
 
 /// See [`super::GroupState::compact`]. `erasures` is the group's erasure count when its state was opened.
-pub(super) fn compact(shared: &Shared, group: GroupId, erasures: u64, through: u64) -> Result<(), Error> {
-    rewrite(shared, group, Some((through, erasures)))
+pub(super) fn compact(
+    shared: &Shared,
+    group: GroupId,
+    erasures: u64,
+    through: u64,
+    ranges: Vec<KeyRange>,
+) -> Result<(), Error> {
+    rewrite(shared, group, Some((through, erasures)), ranges)?;
+    shared.erased_keys.forget(group, through);
+    Ok(())
 }
 
-fn rewrite(shared: &Shared, group: GroupId, compacted: Option<(u64, u64)>) -> Result<(), Error> {
+/// The ranges with all keys of a group.
+pub(super) fn whole(group: GroupId) -> Vec<KeyRange> {
+    let (start, end) = layout::group_bounds(group);
+    TABLES.map(|table| (table, start.clone()..end.clone())).to_vec()
+}
+
+fn rewrite(
+    shared: &Shared,
+    group: GroupId,
+    compacted: Option<(u64, u64)>,
+    ranges: Vec<KeyRange>,
+) -> Result<(), Error> {
     let db = &shared.db;
     let erasure_marker = || layout::read_marker(db, group, Marker::Erased, &ReadOptions::default());
     let before = erasure_marker()?;
-    compact_files(shared, group)?;
+    // The former replica's data may be in any file.
+    let ranges = if before.is_some() { whole(group) } else { ranges };
+    compact_ranges(shared, group, ranges)?;
     shared.derived.purge()?;
     shared.row_feeds.notify();
     // A concurrent erasure requires another compaction.
@@ -101,6 +129,11 @@ fn rewrite(shared: &Shared, group: GroupId, compacted: Option<(u64, u64)>) -> Re
 
 /// Rewrites a group's files, and leaves its markers unchanged.
 pub(super) fn compact_files(shared: &Shared, group: GroupId) -> Result<(), Error> {
+    compact_ranges(shared, group, whole(group))
+}
+
+/// Rewrites the files that overlap these sorted ranges of a group.
+fn compact_ranges(shared: &Shared, group: GroupId, ranges: Vec<KeyRange>) -> Result<(), Error> {
     let db = &shared.db;
     // The WAL is shared, so its files are deleted only after every table is flushed.
     let flushed = TABLES
@@ -109,11 +142,36 @@ pub(super) fn compact_files(shared: &Shared, group: GroupId) -> Result<(), Error
     flushed
         .and_then(|()| db.flush())
         .map_err(|source| shared.write_failed(source))?;
-    let (start, end) = layout::group_bounds(group);
-    shared.hot.remove_prefix(&start);
-    for table in TABLES {
+    shared.hot.remove_prefix(&layout::group_prefix(group));
+    for (table, range) in join_neighbors(shared, ranges) {
         let options = files::full_compaction_options();
-        db.compact_range_cf_opt(family(db, table), Some(&start), Some(&end), &options);
+        db.compact_range_cf_opt(family(db, table), Some(&range.start), Some(&range.end), &options);
     }
     Ok(())
+}
+
+/// Joins the sorted ranges that may share a file, which would otherwise be rewritten for each.
+fn join_neighbors(shared: &Shared, ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+    let mut joined = Vec::<KeyRange>::new();
+    for (table, range) in ranges {
+        let is_near = |end: &[u8]| {
+            if end >= range.start.as_slice() {
+                return true;
+            }
+            let gap = [Range::new(end, &range.start)];
+            let sizes = shared
+                .db
+                .get_approximate_sizes_cf(family(&shared.db, table), &gap);
+            sizes.iter().sum::<u64>() < shared.file_bytes(table)
+        };
+        match joined.last_mut() {
+            Some((of, last)) if *of == table && is_near(&last.end) => {
+                if range.end > last.end {
+                    last.end = range.end;
+                }
+            }
+            _ => joined.push((table, range)),
+        }
+    }
+    joined
 }

@@ -9,6 +9,7 @@ use covey_state::{Digest, GroupId, Key};
 use rocksdb::{Options, SstFileWriter};
 use serde::{Deserialize, Serialize};
 
+use super::dropped::is_dropped;
 use super::layout::{self, TABLES, table_name};
 use super::view::GroupView;
 use super::{Shared, table_options};
@@ -118,6 +119,7 @@ impl Export {
     fn write_file(&self, table: Table) -> Result<(Option<SnapshotFile>, Option<Vec<u8>>), Error> {
         let mut open = None::<OpenFile<'_>>;
         let mut resume_key = None;
+        let dropped = self.view.dropped_ids()?;
         self.view.scan_stored(table, &self.next.1, |key, value| {
             let full = |open: &OpenFile<'_>| open.writer.file_size() >= self.file_bytes_max;
             if open.as_ref().is_some_and(full) {
@@ -125,6 +127,9 @@ impl Export {
                 return Ok(ControlFlow::Break(()));
             }
             self.view.verify(table, key, value)?;
+            if !dropped.is_empty() && is_dropped(&dropped, &layout::parse_key(self.group(), table, key)?) {
+                return Ok(ControlFlow::Continue(()));
+            }
             if is_planted(Bug::SnapshotWithoutDedup) && is_dedup_key(&self.view, table, key)? {
                 return Ok(ControlFlow::Continue(()));
             }

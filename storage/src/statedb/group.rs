@@ -10,7 +10,7 @@ use covey_state::GroupId;
 use super::batch::GroupBatch;
 use super::export::{Export, SnapshotManifest};
 use super::view::GroupView;
-use super::{Shared, compaction, install};
+use super::{Shared, compaction, dropped, install};
 use crate::error::Error;
 
 /// The state of one group. Clones share it. Only one caller at a time may write: batches and installs of the same group must not
@@ -97,17 +97,35 @@ impl GroupState {
         compaction::compacted_through(&self.shared, self.group)
     }
 
-    /// Compacts the group's files to physically remove deleted and replaced data, and records `through` as the compacted index.
+    /// Compacts the group's files to physically remove the data that was erased up to `through`, and records that as the compacted index.
     /// This includes the copies that splits have made of that data. Data visible to an older view remains (see
     /// [`super::StateDb::has_view_before`]), and so do the leftovers of a split (see [`Self::finish_purge`]).
     pub fn compact(&self, through: u64) -> Result<(), Error> {
+        let purged = self.compacted_through()?;
+        let mut has_leftovers = false;
         if let Some(state) = self.shard_state()? {
+            has_leftovers = state.children.iter().any(|cut| cut.index > purged);
             let later = state.children.iter().filter(|cut| cut.index > through);
             for child in later.map(|cut| cut.child).chain(state.pending) {
                 compaction::compact_files(&self.shared, child)?;
             }
         }
-        compaction::compact(&self.shared, self.group, self.erasures, through)
+        let deleted = self.deleted()?;
+        // The rows of a deleted view can have the erased values under any key.
+        let is_whole = has_leftovers || purged >= through || self.unreclaimed_estimate()? > 0;
+        let ranges = if is_whole {
+            None
+        } else {
+            self.shared.erased_keys.ranges(self.group, purged, through)
+        };
+        let ranges = ranges.unwrap_or_else(|| compaction::whole(self.group));
+        self.refresh_dropped()?;
+        let reclaims = is_whole && dropped::is_removable(&self.shared, self.group);
+        compaction::compact(&self.shared, self.group, self.erasures, through, ranges)?;
+        if reclaims && deleted.is_some_and(|it| it.index <= through) {
+            self.mark_reclaimed(deleted)?;
+        }
+        Ok(())
     }
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.

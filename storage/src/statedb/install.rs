@@ -57,6 +57,8 @@ pub(super) fn install(
         });
     }
     let _guard = shared.group_locks.acquire(group);
+    shared.dropped.forget(group);
+    shared.erased_keys.forget(group, u64::MAX);
     split::discard_copy_into(shared, group)?;
     let installing = PendingInstall {
         directory: unused_directory(&shared.staging, group),
@@ -322,6 +324,8 @@ pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
     // Do this first, to reject earlier batches and abort any running install.
     *shared.write_gate().erasures.entry(group).or_default() += 1;
     let _guard = shared.group_locks.acquire(group);
+    shared.dropped.forget(group);
+    shared.erased_keys.forget(group, u64::MAX);
     let mut batch = WriteBatch::default();
     layout::remove_tables(&shared.db, group, &mut batch);
     layout::remove_marker(group, Marker::Applied, &mut batch);

@@ -86,6 +86,11 @@ pub(super) fn group_prefix(group: GroupId) -> Vec<u8> {
     prefix
 }
 
+/// The group of a stored key.
+pub(super) fn group_of(stored: &[u8]) -> Option<GroupId> {
+    Some(GroupId::new(u64::from_be_bytes(*stored.first_chunk()?)))
+}
+
 /// Decodes a stored key. The error includes its location.
 pub(super) fn parse_key(group: GroupId, table: Table, stored: &[u8]) -> Result<Key, Error> {
     key::decode(stored.get(PREFIX_BYTES..).unwrap_or_default()).map_err(|error| Error::Corrupt {

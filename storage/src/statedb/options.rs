@@ -3,6 +3,7 @@
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBRecoveryMode, Options};
 
 use super::StateDbConfig;
+use super::file_sizes::file_bytes;
 use crate::{files, footprint};
 
 /// Bloom filter bits per key, for a 1% false positive rate.
@@ -11,6 +12,8 @@ const BLOOM_BITS_PER_KEY: f64 = 10.0;
 const MEMTABLE_BLOOM_RATIO: f64 = 0.02;
 /// Maximum concurrent flushes and compactions.
 const BACKGROUND_JOBS_MAX: u8 = 16;
+/// The number of the largest files in one compaction, which is RocksDB's default.
+const COMPACTION_FILES_MAX: u64 = 25;
 /// The smallest target size of level 1, which is RocksDB's default.
 const LEVEL_BASE_BYTES_MIN: u64 = 256 << 20;
 
@@ -79,8 +82,11 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     blocks.set_partition_filters(true);
     blocks.set_format_version(5);
-    let mut options = Options::default();
+    let mut options = files::options_with_files_by_group();
     options.set_block_based_table_factory(&blocks);
+    options.set_target_file_size_base(file_bytes(config, 0));
+    // The default follows the size of the files at the start.
+    options.set_max_compaction_bytes(COMPACTION_FILES_MAX * config.table_file_bytes);
     files::compress_after_level0(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);

@@ -13,6 +13,7 @@ use covey_state::key::Table;
 use rocksdb::ReadOptions;
 use sha2::{Digest as _, Sha256};
 
+use super::dropped::is_dropped;
 use super::layout::{self, PREFIX_BYTES, TABLES, table_name};
 use super::retention::is_expired;
 use super::view::GroupView;
@@ -103,17 +104,18 @@ impl GroupView {
     /// [`Error::Corrupt`] with the first corrupt record.
     pub fn checksums(&self, from: &Position, split: &Split) -> Result<RangeChecksums, Error> {
         self.check()?;
-        // Expired records are skipped, because replicas drop them at different times.
+        // Expired and dropped records are skipped, because replicas remove them at different times.
         let cutoffs = self.retention_cutoffs()?;
+        let dropped = self.dropped_ids()?;
         let mut sums = ChecksumBuilder::new(split);
         let (first, mut start) = from.split();
         for (table_index, table) in TABLES.into_iter().enumerate().skip(first) {
             let visit = |stored: &[u8], value: &[u8]| {
                 self.verify(table, stored, value)
                     .map_err(|error| self.with_files(error, table, stored))?;
-                if !cutoffs.is_empty() {
+                if !cutoffs.is_empty() || !dropped.is_empty() {
                     let key = layout::parse_key(self.group(), table, stored)?;
-                    if is_expired(&cutoffs, &key, stored, value) {
+                    if is_expired(&cutoffs, &key, stored, value) || is_dropped(&dropped, &key) {
                         return Ok(ControlFlow::Continue(()));
                     }
                 }

@@ -5,8 +5,11 @@ use covey_state::machine::clock::{Deleted, GroupClock};
 use rocksdb::{ReadOptions, WriteBatch};
 
 use super::layout::{self, Marker};
-use super::{GroupState, compaction};
+use super::{GroupState, compaction, dropped, usage};
 use crate::error::Error;
+
+/// The keys of each table from which the size of the dropped rows is estimated.
+const SAMPLED_KEYS: usize = 4_096;
 
 impl GroupState {
     /// The group's bulk deletions, if it has had any.
@@ -18,6 +21,38 @@ impl GroupState {
 
     /// An estimate of the deleted bytes that the group's files still hold, before compression.
     pub fn unreclaimed_bytes(&self) -> Result<u64, Error> {
+        let estimate = self.unreclaimed_estimate()?;
+        if estimate == 0 {
+            return Ok(0);
+        }
+        Ok(estimate.saturating_add(self.dropped_bytes()?))
+    }
+
+    /// The size of the dropped rows, from a sample that is taken once for each deletion.
+    fn dropped_bytes(&self) -> Result<u64, Error> {
+        let deleted = self.deleted()?.unwrap_or_default().bytes;
+        if let Some((measured_at, bytes)) = self.shared.dropped_bytes.lock().get(&self.id())
+            && *measured_at == deleted
+        {
+            return Ok(*bytes);
+        }
+        let ids = self.read().dropped_ids()?;
+        let mut bytes = 0;
+        if !ids.is_empty() {
+            let (start, end) = layout::group_bounds(self.id());
+            let usage = usage::estimate(&self.shared.db, (&start, &end), SAMPLED_KEYS, &|| true)?;
+            let views = usage.unwrap_or_default().views;
+            bytes = ids.iter().filter_map(|id| views.get(id)).sum();
+        }
+        self.shared
+            .dropped_bytes
+            .lock()
+            .insert(self.id(), (deleted, bytes));
+        Ok(bytes)
+    }
+
+    /// The state machine's part of [`Self::unreclaimed_bytes`]. It is 0 only if nothing remains.
+    pub(super) fn unreclaimed_estimate(&self) -> Result<u64, Error> {
         let Some(deleted) = self.deleted()? else {
             return Ok(0);
         };
@@ -33,8 +68,10 @@ impl GroupState {
 
     /// Rewrites the group's files without the data that `deleted` covers, unless an older view is still open.
     pub fn reclaim(&self, deleted: Option<Deleted>) -> Result<(), Error> {
+        self.refresh_dropped()?;
+        let is_removable = dropped::is_removable(&self.shared, self.id());
         compaction::compact_files(&self.shared, self.id())?;
-        self.mark_reclaimed(deleted)
+        if is_removable { self.mark_reclaimed(deleted) } else { Ok(()) }
     }
 
     pub(super) fn mark_reclaimed(&self, deleted: Option<Deleted>) -> Result<(), Error> {

@@ -19,6 +19,7 @@ use parking_lot::RwLock;
 use rocksdb::Options;
 use rocksdb::compaction_filter::Decision;
 
+use super::dropped::DroppedViews;
 use super::layout;
 use super::view::GroupView;
 use crate::error::Error;
@@ -29,12 +30,16 @@ pub(super) type RetentionCutoffs = BTreeMap<ViewId, Timestamp>;
 
 /// The cutoffs that compactions apply, by group.
 #[derive(Debug, Default)]
-pub(super) struct RetentionFilter(RwLock<BTreeMap<GroupId, RetentionCutoffs>>);
+pub(super) struct RetentionFilter {
+    cutoffs: RwLock<BTreeMap<GroupId, RetentionCutoffs>>,
+    /// A table has only one filter.
+    pub(super) dropped: Arc<DroppedViews>,
+}
 
 impl RetentionFilter {
     /// Updates a group's retention cutoffs.
     pub(super) fn update(&self, group: GroupId, cutoffs: RetentionCutoffs) {
-        let mut groups = self.0.write();
+        let mut groups = self.cutoffs.write();
         if cutoffs.is_empty() {
             groups.remove(&group);
         } else {
@@ -46,13 +51,11 @@ impl RetentionFilter {
     }
 
     fn should_drop(&self, stored_key: &[u8], value: &[u8]) -> bool {
-        let groups = self.0.read();
+        let groups = self.cutoffs.read();
         if groups.is_empty() {
             return false;
         }
-        let group = stored_key
-            .first_chunk()
-            .map(|group| GroupId::new(u64::from_be_bytes(*group)));
+        let group = layout::group_of(stored_key);
         let cutoffs = group.and_then(|group| groups.get(&group).map(|cutoffs| (group, cutoffs)));
         cutoffs.is_some_and(|(group, cutoffs)| {
             // Keep corrupt keys, so that a reader reports them.
@@ -87,15 +90,21 @@ pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, stored_key: &[u8
     cutoffs.get(view).is_some_and(|since| newest < *since)
 }
 
-/// Installs the compaction filter that drops expired records.
+/// Installs the compaction filter that removes expired and dropped records.
 pub(super) fn install_filter(table: Table, expired: &Arc<RetentionFilter>, options: &mut Options) {
-    if matches!(table, Table::History | Table::Tiles) {
-        let expired = Arc::clone(expired);
-        let decide = move |_: u32, key: &[u8], value: &[u8]| {
-            if expired.should_drop(key, value) { Decision::Remove } else { Decision::Keep }
-        };
-        options.set_compaction_filter("retention", decide);
+    if table == Table::Records {
+        return;
     }
+    let filter = Arc::clone(expired);
+    let decide = move |_: u32, key: &[u8], value: &[u8]| {
+        let is_expired = table != Table::Latest && filter.should_drop(key, value);
+        if is_expired || filter.dropped.removes(key) {
+            Decision::Remove
+        } else {
+            Decision::Keep
+        }
+    };
+    options.set_compaction_filter("retention", decide);
 }
 
 impl GroupView {

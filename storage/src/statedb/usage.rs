@@ -41,30 +41,40 @@ impl StateDb {
         keys: usize,
         should_continue: &dyn Fn() -> bool,
     ) -> Result<Option<StateUsage>, Error> {
-        let db: &DB = &self.0.db;
-        let failed = |source| {
-            let path = db.path().to_owned();
-            Error::from_read(|| DataLocation::Database { path }, source)
-        };
-        let files = db.live_files().map_err(failed)?;
-        let mut usage = StateUsage::default();
-        for table in TABLES {
-            let table_files = files
-                .iter()
-                .filter(|file| file.column_family_name == table_name(table));
-            let mut boundaries: BTreeSet<&[u8]> =
-                table_files.filter_map(|file| file.start_key.as_deref()).collect();
-            boundaries.extend([&END[..0], &END[..]]);
-            let keys_per_range = keys / boundaries.len().saturating_sub(2).max(1);
-            for range in boundaries.iter().copied().zip(boundaries.iter().copied().skip(1)) {
-                if !should_continue() {
-                    return Ok(None);
-                }
-                usage.read(db, table, range, keys_per_range).map_err(failed)?;
-            }
-        }
-        Ok(Some(usage))
+        estimate(&self.0.db, (&END[..0], &END), keys, should_continue)
     }
+}
+
+/// Like [`StateDb::estimate_usage`], for the stored keys from `start` to `end`.
+pub(super) fn estimate(
+    db: &DB,
+    (start, end): (&[u8], &[u8]),
+    keys: usize,
+    should_continue: &dyn Fn() -> bool,
+) -> Result<Option<StateUsage>, Error> {
+    let failed = |source| {
+        let path = db.path().to_owned();
+        Error::from_read(|| DataLocation::Database { path }, source)
+    };
+    let files = db.live_files().map_err(failed)?;
+    let mut usage = StateUsage::default();
+    for table in TABLES {
+        let table_files = files
+            .iter()
+            .filter(|file| file.column_family_name == table_name(table));
+        let mut boundaries: BTreeSet<&[u8]> =
+            table_files.filter_map(|file| file.start_key.as_deref()).collect();
+        boundaries.retain(|key| (start..end).contains(key));
+        boundaries.extend([start, end]);
+        let keys_per_range = keys / boundaries.len().saturating_sub(2).max(1);
+        for range in boundaries.iter().copied().zip(boundaries.iter().copied().skip(1)) {
+            if !should_continue() {
+                return Ok(None);
+            }
+            usage.read(db, table, range, keys_per_range).map_err(failed)?;
+        }
+    }
+    Ok(Some(usage))
 }
 
 impl StateUsage {

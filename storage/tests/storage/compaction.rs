@@ -16,7 +16,7 @@ use crate::storage::sample::{apply, contents, durably, row};
 const SECRET: &str = "Zk3vQx9TqLw8RbY1";
 const OTHER: &str = "mP7dHs2JcUf5GnE4";
 
-fn any_file_contains(directory: &Path, text: &str) -> bool {
+pub(crate) fn any_file_contains(directory: &Path, text: &str) -> bool {
     let entries = fs::read_dir(directory).unwrap().map_while(Result::ok);
     entries.map(|entry| entry.path()).any(|path| {
         if path.is_dir() {
@@ -30,7 +30,7 @@ fn any_file_contains(directory: &Path, text: &str) -> bool {
 }
 
 /// Waits until RocksDB has deleted the files that it has replaced.
-fn wait_until_removed(directory: &Path, text: &str) -> bool {
+pub(crate) fn wait_until_removed(directory: &Path, text: &str) -> bool {
     let deadline = Instant::now() + Duration::from_secs(20);
     while any_file_contains(directory, text) {
         if Instant::now() > deadline {

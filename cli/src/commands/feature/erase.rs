@@ -17,6 +17,7 @@ use crate::commands::input::FormatFlags;
 
 /// Options of `covey feature erase`.
 #[derive(Debug, clap::Args)]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub struct Erase {
     /// Entity to erase, identified by all of its join keys. Write ENTITY.NAME if a stored stream's ID has the same name as
     /// another column
@@ -40,6 +41,9 @@ pub struct Erase {
     /// Replace each affected training set with a new version without the entities' rows, instead of only erasing it
     #[arg(long)]
     rewrite_datasets: bool,
+    /// Return once the data is unreadable. Each node removes it from its files within its --purge-every, for many erasures at once
+    #[arg(long, conflicts_with = "dry_run")]
+    defer_purge: bool,
     #[command(flatten)]
     key: KeyFile,
 }
@@ -48,6 +52,8 @@ pub struct Erase {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     Erased,
+    /// The purge was deferred.
+    Deferred,
     DryRun,
 }
 
@@ -79,7 +85,10 @@ impl Erase {
                 .suppress_pushes(with_long_timeout(request))
                 .await?;
         }
-        let request = with_long_timeout(v1::EraseEntitiesRequest { entities });
+        let request = with_long_timeout(v1::EraseEntitiesRequest {
+            entities,
+            defer_purge: self.defer_purge,
+        });
         let reply = if self.rewrite_datasets {
             client.features().erase_and_rewrite(request).await
         } else {
@@ -95,7 +104,8 @@ impl Erase {
                 error
             }
         })?;
-        print(reply.get_ref(), Mode::Erased, output);
+        let mode = if self.defer_purge { Mode::Deferred } else { Mode::Erased };
+        print(reply.get_ref(), mode, output);
         // A new backup would hold the entities too.
         check_rewrites(reply.get_ref())?;
         match backups {
@@ -123,7 +133,7 @@ fn check_rewrites(reply: &v1::EraseEntitiesReply) -> Result<(), CliError> {
 fn print(reply: &v1::EraseEntitiesReply, mode: Mode, output: Output) {
     let mut erased = match (mode, output == Output::Json) {
         (Mode::DryRun, false) => Listing::new(&["would erase", "of", "count"]),
-        (Mode::DryRun, true) | (Mode::Erased, _) => Listing::new(&["erased", "of", "count"]),
+        (Mode::DryRun, true) | (Mode::Erased | Mode::Deferred, _) => Listing::new(&["erased", "of", "count"]),
     };
     for item in &reply.erased {
         erased.row([
@@ -159,7 +169,7 @@ fn print(reply: &v1::EraseEntitiesReply, mode: Mode, output: Output) {
     for place in &reply.unsearched {
         print_notice(&format!("not searched: {place}"));
     }
-    print_nodes(reply);
+    print_nodes(reply, mode);
 }
 
 fn describe_rewrite(rewrite: &v1::RewrittenDataset, mode: Mode) -> String {
@@ -167,7 +177,7 @@ fn describe_rewrite(rewrite: &v1::RewrittenDataset, mode: Mode) -> String {
     let from = rewrite.from_version;
     let rows = rewrite.removed_rows;
     let new = match mode {
-        Mode::Erased => format!("`{name}@{}` continues", rewrite.version),
+        Mode::Erased | Mode::Deferred => format!("`{name}@{}` continues", rewrite.version),
         Mode::DryRun => "a new version would continue".to_owned(),
     };
     match rows {
@@ -176,7 +186,7 @@ fn describe_rewrite(rewrite: &v1::RewrittenDataset, mode: Mode) -> String {
     }
 }
 
-fn print_nodes(reply: &v1::EraseEntitiesReply) {
+fn print_nodes(reply: &v1::EraseEntitiesReply, mode: Mode) {
     let (done, pending): (Vec<_>, Vec<_>) = reply.nodes.iter().partition(|node| node.obstacle.is_empty());
     if !done.is_empty() {
         let done: Vec<&str> = done.iter().map(|node| node.node.as_str()).collect();
@@ -191,8 +201,9 @@ fn print_nodes(reply: &v1::EraseEntitiesReply) {
         ));
     }
     for node in pending {
+        let when = if mode == Mode::Deferred { "" } else { " ten minutes after the node is back" };
         print_notice(&format!(
-            "files on {} may still contain the data; they are purged automatically ten minutes after the node is back: {}",
+            "files on {} may still contain the data; they are purged automatically{when}: {}",
             node.node, node.obstacle
         ));
     }

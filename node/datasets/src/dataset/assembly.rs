@@ -181,7 +181,11 @@ pub(super) async fn build_part(
         inputs,
     };
     let run = Run::prepare(build, std::slice::from_ref(part)).await?;
-    run.write(build, 0, destination, progress).await
+    let built = run.write(build, 0, destination, progress).await?;
+    if part.partition_rows.is_none() && built.rows < part.rows {
+        return Err(examples_vanished());
+    }
+    Ok(built)
 }
 
 /// The error for a build that finds fewer examples than its plan.
@@ -208,7 +212,7 @@ fn partitions(part: &DatasetPart, rows: u64) -> Result<Vec<u64>, Failure> {
             .step_by(size as usize)
             .map(|first| size.min(rows - first))
             .collect()),
-        None if rows > 0 && rows >= part.rows => Ok(partition_sizes(part.rows)),
+        None if rows > 0 => Ok(partition_sizes(rows.min(part.rows))),
         _ => Err(examples_vanished()),
     }
 }

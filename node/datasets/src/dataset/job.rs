@@ -78,6 +78,7 @@ pub fn submit<'a>(
             rows: plan.rows,
             parts: plan.parts,
             warnings: plan.warnings,
+            filters: Vec::new(),
         };
         let command = Command::SubmitJob {
             id: id.clone(),
@@ -105,7 +106,7 @@ pub async fn wait(
     let state = match job.state {
         JobState::Succeeded { version } => {
             let caller = &with_step_deadline(caller);
-            let manifest = super::manifest(ctx, caller, &job.spec.dataset, Some(version)).await?;
+            let manifest = super::newest_successor(ctx, caller, &job.spec.dataset, version).await?;
             let warnings = job.spec.build.map(|build| build.warnings);
             return Ok((manifest, warnings.unwrap_or_default()));
         }
@@ -175,7 +176,7 @@ fn finished_rows(job: &Job) -> Result<(u64, u64), Failure> {
     Ok((build.rows_after(finished as u64), build.rows))
 }
 
-async fn find(ctx: &Context, caller: &Caller, id: &str) -> Result<Option<Job>, Failure> {
+pub(super) async fn find(ctx: &Context, caller: &Caller, id: &str) -> Result<Option<Job>, Failure> {
     let group = ctx.groups.group_of_name(id);
     let key = Key::Job(id.to_owned());
     match ctx

@@ -10,13 +10,17 @@ use covey_state::access::project::project_of;
 use covey_state::governance::erasure::Erasure;
 use covey_state::governance::lifecycle::{Deletion, LifecycleCommand};
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, PinnedInputs};
+use covey_state::jobs::job::DatasetBuild;
 use covey_state::machine::output::CommandOutput;
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
-use covey_state::{ClusterFeature, Command, GroupId, Key, Record, Rejection, Timestamp};
+use covey_state::{ClusterFeature, Command, Digest, GroupId, Key, Record, Rejection, Timestamp};
 use futures::future::try_join_all;
 
 use super::assembly::BuildSummary;
+
+/// The key of a kind of notice in a project.
+type NoticeKey = fn(&str) -> Key;
 
 /// The manifest of a file, before the state machine assigns its version.
 pub(super) fn manifest(
@@ -48,6 +52,22 @@ pub(super) fn manifest(
         rewritten: None,
         rules: pinned.rules,
     }
+}
+
+/// The manifest of a running build as far as it is known, if its file has these columns. The file is empty.
+pub fn expected_manifest(build: &DatasetBuild, columns: Vec<String>) -> DatasetManifest {
+    let built = BuildSummary {
+        rows: build.rows,
+        columns,
+        partitions: Vec::new(),
+    };
+    let artifact = Artifact {
+        name: String::new(),
+        bytes: 0,
+        digest: Digest::of(&[]),
+        chunks: Vec::new(),
+    };
+    manifest(&build.spec, &build.pinned, artifact, built)
 }
 
 /// Proposes a command that registers a version of the named dataset, and returns the version. It must then be confirmed.
@@ -125,6 +145,21 @@ async fn withdraw_if_deleted(
     checked
 }
 
+/// Whether a group has erased anything after its log index.
+pub(super) async fn has_erasures(
+    ctx: &Context,
+    caller: &Caller,
+    log_indexes: &BTreeMap<GroupId, u64>,
+) -> Result<bool, Failure> {
+    let read = |group: &GroupId| {
+        ctx.groups
+            .get(caller, *group, Key::Clock, Consistency::Linearizable)
+    };
+    let clocks = try_join_all(log_indexes.keys().map(read)).await?;
+    let mut groups = clocks.iter().zip(log_indexes.values());
+    Ok(groups.any(|(clock, index)| matches!(clock, Some(Record::Clock(it)) if it.erased > *index)))
+}
+
 /// Whether entities were erased after these log indexes, in the project of the named dataset or of one of its views. Before cluster
 /// version 4, an erasure in any project counts.
 pub async fn is_erased_since(
@@ -134,6 +169,19 @@ pub async fn is_erased_since(
     log_indexes: &BTreeMap<GroupId, u64>,
     views: &BTreeMap<String, u32>,
 ) -> Result<bool, Failure> {
+    let notices: [NoticeKey; 2] = [Key::last_erasure, Key::last_filtered_erasure];
+    has_notice(ctx, caller, name, log_indexes, views, &notices).await
+}
+
+/// Like [`is_erased_since`], for the erasures that leave one of these notices.
+async fn has_notice(
+    ctx: &Context,
+    caller: &Caller,
+    name: &str,
+    log_indexes: &BTreeMap<GroupId, u64>,
+    views: &BTreeMap<String, u32>,
+    notices: &[NoticeKey],
+) -> Result<bool, Failure> {
     let projects: BTreeSet<&str> = views
         .keys()
         .map(String::as_str)
@@ -142,7 +190,9 @@ pub async fn is_erased_since(
         .collect();
     // The empty name has a group's last erasure before cluster version 4.
     let mut keys = vec![Key::Clock, Key::last_erasure("")];
-    keys.extend(projects.into_iter().map(Key::last_erasure));
+    for notice in notices {
+        keys.extend(projects.iter().map(|project| notice(project)));
+    }
     let mut reads = Vec::new();
     for group in log_indexes.keys() {
         reads.push(
@@ -166,15 +216,25 @@ pub async fn is_erased_since(
     Ok(is_erased && is_reached)
 }
 
-/// Erases a new version if entities were erased after its rows had been read: the search for them may have come before the version was
-/// registered.
+/// Erases a new version if an erasure that has not filtered all builds came after its rows had been read: its search may have come
+/// before the version was registered.
 async fn withdraw_if_erased(
     ctx: &Context,
     caller: &Caller,
     (name, version): (&str, u64),
     pinned: &PinnedInputs,
 ) -> Result<(), Failure> {
-    if !is_erased_since(ctx, caller, name, &pinned.log_indexes, &pinned.view_versions).await? {
+    let notices: [NoticeKey; 1] = [Key::last_erasure];
+    if !has_notice(
+        ctx,
+        caller,
+        name,
+        &pinned.log_indexes,
+        &pinned.view_versions,
+        &notices,
+    )
+    .await?
+    {
         return Ok(());
     }
     let erasure = Erasure::Dataset {
@@ -185,10 +245,15 @@ async fn withdraw_if_erased(
     ctx.groups
         .propose_unique(caller, group, Command::Erase(erasure))
         .await?;
-    Err(Failure::Rejected(Rejection::WrongState {
+    Err(withdrawn(name, version))
+}
+
+/// The error of a build whose version was erased without a successor.
+pub(super) fn withdrawn(name: &str, version: u64) -> Failure {
+    Failure::Rejected(Rejection::WrongState {
         kind: "dataset".to_owned(),
         name: format!("{name} version {version}"),
         state: "withdrawn, because entities were erased while it was built".to_owned(),
         hint: "build it again".to_owned(),
-    }))
+    })
 }

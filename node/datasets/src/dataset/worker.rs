@@ -9,10 +9,10 @@ use covey_runtime::artifacts::{BatchCheckpoint, Upload, assemble};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
-use covey_state::Command;
 use covey_state::jobs::job::{DatasetBuild, Job, RegisterBuild};
 use covey_state::registry::Artifact;
 use covey_state::registry::output_files::OutputFiles;
+use covey_state::{Command, Rejection};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
@@ -20,7 +20,7 @@ use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore};
 use super::assembly::{self, BuildSummary, CONCURRENT_PARTS, Run};
 use super::inputs::{Build, BuildInputs};
 use super::memory::{RUN_PARTS_MAX, extra_writers};
-use super::{registration, with_step_deadline};
+use super::{filtering, job, newest_successor, registration, with_step_deadline};
 
 /// The name of a build's coordinator in the log.
 const COORDINATOR: &str = "job coordinator";
@@ -147,29 +147,60 @@ pub fn register<'a>(
         let file_name = format!("{name}.parquet");
         let group = ctx.groups.group_of_name(name);
         let output = assemble(ctx, group, &file_name, checkpoint.files()).await?;
-        if output.rows != build.rows {
+        let has_lost_examples = output.rows < build.rows
+            && registration::has_erasures(ctx, &coordinator(), &pinned.log_indexes).await?;
+        if output.rows != build.rows && !has_lost_examples {
             return Err(assembly::examples_vanished());
         }
         let built = summary(ctx, &output.artifact).await?;
         let leftovers = checkpoint.leftovers(&output.artifact);
         let mut manifest = registration::manifest(&build.spec, pinned, output.artifact, built);
         manifest.files = OutputFiles::new(output.parts);
-        let command = Command::RegisterBuild(Box::new(RegisterBuild {
+        let mut command = RegisterBuild {
             id: job.id.clone(),
             epoch: job.epoch,
             manifest,
             checkpoint: leftovers.to_bytes(),
-        }));
-        let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
-        let version = registration::propose(ctx, &caller, name, pinned, command).await?;
-        *checkpoint = leftovers;
-        Ok(version)
+            filtered: None,
+        };
+        let mut filters = build.filters.clone();
+        loop {
+            let caller = coordinator().on_behalf_of(&job.submitted_by, format!("job {}", job.id));
+            if !filters.is_empty() {
+                let earlier = command.filtered.take();
+                let applied = filtering::apply(ctx, &caller, &job.id, &command.manifest, &filters, earlier);
+                command.filtered = Some(applied.await?);
+            }
+            let caller = with_step_deadline(&caller);
+            let proposed = Command::RegisterBuild(Box::new(command.clone()));
+            let conflict = match registration::propose(ctx, &caller, name, pinned, proposed).await {
+                Ok(version) => {
+                    *checkpoint = leftovers;
+                    return Ok(version);
+                }
+                Err(conflict @ Failure::Rejected(Rejection::Conflict { .. })) => conflict,
+                Err(failure) => return Err(failure),
+            };
+            // Each round needs another erasure.
+            let stored = job::find(ctx, &coordinator(), &job.id).await?;
+            match stored.and_then(|it| it.spec.build) {
+                Some(current) if current.filters.len() > filters.len() => filters = current.filters,
+                _ => return Err(conflict),
+            }
+        }
     })
 }
 
-/// Withdraws a build's version and returns an error, if entities were erased or a view was deleted since the build was submitted.
+/// Withdraws a build's version and returns an error, if it may hold erased entities or one of its views was deleted.
 pub async fn confirm(ctx: &Context, build: &DatasetBuild, version: u64) -> Result<(), Failure> {
-    registration::confirm(ctx, &coordinator(), (&build.spec.name, version), &build.pinned).await
+    let name = &build.spec.name;
+    registration::confirm(ctx, &coordinator(), (name, version), &build.pinned).await?;
+    match newest_successor(ctx, &coordinator(), name, version).await {
+        Err(Failure::Rejected(Rejection::WrongState { .. })) => Err(registration::withdrawn(name, version)),
+        // Its owner may have deleted it already.
+        Ok(_) | Err(Failure::NotFound { .. }) => Ok(()),
+        Err(failure) => Err(failure),
+    }
 }
 
 /// The error to report for a failed build: the deletion of one of its views, which makes parts fail in many ways, or else `failure`.

@@ -143,7 +143,9 @@ fn has_rows(group: &dyn StateReader, point: &ReadPoint, (read, owners): &RoutedR
         state.children.is_empty()
             || entities.all(|(entity, owner)| *owner != point.group || state.shard.owns(entity))
     });
-    Ok(owns_all
-        && bounds.for_retry(point.index).is_none()
-        && RetiredState::of(group, read.view.id)? != Some(RetiredState::Cleared))
+    Ok(
+        owns_all
+            && bounds.for_retry(point.index).is_none()
+            && RetiredState::is_readable(group, read.view.id)?,
+    )
 }

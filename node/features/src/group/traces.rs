@@ -2,6 +2,7 @@
 //!
 //! Join keys are compared as strings, because a row may have been rejected for the type of its key.
 
+mod copies;
 mod events;
 mod raw_keys;
 mod suppressed;
@@ -22,6 +23,7 @@ use covey_state::serving::retrieval::POSITION_COLUMN;
 use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
 use serde::{Deserialize, Serialize};
 
+pub use self::copies::{FeatureValues, MissingValues, ValueScan, value_texts};
 pub use self::events::{EventMatches, EventScan};
 pub use self::suppressed::{KeyLayout, KeyMatches, KeyScan};
 
@@ -115,6 +117,14 @@ pub enum Search {
         /// The position where the previous page ended.
         after: PredictionLogPosition,
     },
+    /// The values that none of a stored stream's remaining rows has. Needs cluster version 5.
+    MissingValues(Box<ValueScan>),
+    /// The logged predictions with a copy of an erased value. Needs cluster version 5.
+    LoggedCopies {
+        copies: FeatureValues,
+        /// The position where the previous page ended.
+        after: PredictionLogPosition,
+    },
 }
 
 /// A search result. The variant matches the search.
@@ -144,6 +154,8 @@ pub enum TraceMatches {
     Suppressed(Box<KeyMatches>),
     /// See [`Search::Events`].
     Events(EventMatches),
+    /// See [`Search::MissingValues`].
+    MissingValues(MissingValues),
 }
 
 /// The string form in which a join key value is compared.
@@ -239,6 +251,10 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
                 .map(|row| rows.ids[row].clone())
                 .collect()
         }),
+        Search::MissingValues(scan) => scan.run(group).map(TraceMatches::MissingValues),
+        Search::LoggedCopies { copies, after } => {
+            predictions(group, after, |rows| copies::ids_with_copies(rows, copies))
+        }
         Search::Count(search) => find_up_to(group, search, usize::MAX).map(into_count),
     }
 }
@@ -251,6 +267,7 @@ fn into_count(found: TraceMatches) -> TraceMatches {
         | TraceMatches::Predictions { .. }
         | TraceMatches::Receipts { .. }
         | TraceMatches::Events(_)
+        | TraceMatches::MissingValues(_)
         | TraceMatches::Suppressed(_) => found,
     }
 }

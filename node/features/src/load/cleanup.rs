@@ -1,7 +1,9 @@
 //! Deletes the rows that bulk loads have replaced, and those of deleted views. Runs on the leader of the control group.
 //!
-//! Invariant: an id is dropped only after every group has closed it and been fully scanned. Progress is not persisted, so a new
-//! leader restarts the scan and finds the remaining rows.
+//! Each group drops an id with one entry, and its replicas' compactions remove the rows. Before cluster version 5, the groups are
+//! scanned for them instead.
+//!
+//! Invariant: the catalog forgets an id only after every group has dropped it, or has closed it and been fully scanned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -15,7 +17,7 @@ use covey_state::catalog::load::{CLEAR_BATCH_MAX, LoadCommand};
 use covey_state::entity::EntityKey;
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::time_span::{DAY, SECOND};
-use covey_state::{Command, GroupId, Key, ViewId};
+use covey_state::{ClusterFeature, Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 
 use super::{abandon, broadcast, commit_step, internal_caller};
@@ -94,6 +96,9 @@ async fn purge(ctx: &Context, deleted: &InstalledView) -> Result<(), Failure> {
 /// Deletes all rows under one of a view's ids.
 async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(), Failure> {
     broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
+    if drops_rows(ctx) {
+        return broadcast(ctx, view, &Command::Load(LoadCommand::Drop(id))).await;
+    }
     broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
     for root in view.span.roots() {
         let mut walk = GroupWalk::new(root);
@@ -108,6 +113,13 @@ async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(),
         }
     }
     Ok(())
+}
+
+fn drops_rows(ctx: &Context) -> bool {
+    ctx.control
+        .current()
+        .version()
+        .supports(ClusterFeature::DroppedRows)
 }
 
 /// Deletes a recovered group's rows under the ids that the catalog no longer has.
@@ -126,6 +138,13 @@ pub async fn clear_unknown_ids(ctx: &Context, group: GroupId) -> Result<(), Fail
         if let Key::SchemaHead(id) = key
             && !known.contains(&id)
         {
+            if drops_rows(ctx) {
+                let command = Command::Load(LoadCommand::Drop(id));
+                ctx.groups
+                    .propose_unique(&internal_caller(), group, command)
+                    .await?;
+                continue;
+            }
             for step in [LoadCommand::Close(id), LoadCommand::Clear(id, Vec::new())] {
                 ctx.groups
                     .propose_unique(&internal_caller(), group, Command::Load(step))

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
 use covey_datasets::dataset;
+use covey_datasets::dataset::row_search::KeyFile;
 use covey_runtime::error::{Failure, chain};
 use covey_runtime::rows::quoted;
 use covey_state::access::ObjectKind;
@@ -15,7 +16,6 @@ use covey_state::jobs::pipeline::PredictInput;
 use covey_state::registry::{VersionId, VersionSpec};
 use covey_state::{Key, Record};
 
-use super::columns::{KeyFile, RowFilter};
 use super::contents::{self, CHAINED, NO_REVISION};
 use super::datasets::DatasetFindings;
 use super::lineage::{KeyColumns, has_key};
@@ -47,6 +47,10 @@ pub(super) async fn erase(
             .copied();
         let is_reached = run.lineage.reaches(run.project_of(ObjectKind::Job, &job.id))
             || set.is_some_and(|set| set != Finding::Absent)
+            || !run
+                .copies
+                .of_project(run.project_of(ObjectKind::Job, &job.id))
+                .is_empty()
             || match &batch.input {
                 Some(PredictInput::Entities(view)) => run.target.has_view(view),
                 Some(PredictInput::Grid(_)) => job.erased_at.is_none(),
@@ -102,7 +106,7 @@ async fn search(
         return Ok(Outcome::Present);
     }
     let project = run.project_of(ObjectKind::Job, &job.id);
-    let file = KeyFile::open(run, &job.id, &batch.file).await?;
+    let file = KeyFile::open(run.ctx, &job.id, &batch.file).await?;
     let mut candidates = pinned_columns(run, job, batch);
     if candidates.is_empty() && version(run, job, batch).is_none_or(|spec| spec.service.is_some()) {
         let fits = |definitions: &ServiceRevision| file.columns.iter().any(|name| has_key(definitions, name));
@@ -115,16 +119,22 @@ async fn search(
     {
         columns.add_view(run.target, view, None);
     }
-    let mut filters = Vec::new();
-    for names in &columns.identifying(run.target, project) {
-        filters.extend(RowFilter::entities(run.target, &columns, names));
+    let mut filters = run.copies.of_project(project);
+    if !filters.is_empty() && !job.output.is_empty() {
+        let output = KeyFile::open(run.ctx, &job.id, &job.output).await?;
+        if output.has_row(run.ctx, &filters).await? {
+            return Ok(Outcome::Present);
+        }
     }
-    if file.has_row(run, &filters).await? || has_lookup(run, job, batch, &file, lookups).await? {
+    for names in &columns.identifying(run.target, project) {
+        filters.extend(columns.filters(run.target, names));
+    }
+    if file.has_row(run.ctx, &filters).await? || has_lookup(run, job, batch, &file, lookups).await? {
         return Ok(Outcome::Present);
     }
     for names in &columns.related {
-        let filters = RowFilter::entities(run.target, &columns, names);
-        if file.has_row(run, &filters).await? {
+        let filters = columns.filters(run.target, names);
+        if file.has_row(run.ctx, &filters).await? {
             let doubt = format!(
                 "it has their key in {}, by which it read none of their features",
                 quoted(names)
@@ -163,7 +173,7 @@ async fn has_lookup(
             }
         }
     }
-    file.has_row(run, &filters).await
+    file.has_row(run.ctx, &filters).await
 }
 
 /// Why a file without the entities' keys may have predictions or features of them.

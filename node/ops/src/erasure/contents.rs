@@ -1,12 +1,14 @@
 //! Finds the entities' rows in the files of one training set version.
 
+use covey_datasets::dataset;
+use covey_datasets::dataset::row_search::{KeyFile, RowFilter};
 use covey_runtime::error::Failure;
 use covey_runtime::rows::quoted;
 use covey_state::access::project::project_of;
 use covey_state::catalog::is_lookup_key;
 use covey_state::jobs::dataset::{DatasetManifest, Spine};
+use covey_state::jobs::job::DatasetBuild;
 
-use super::columns::{KeyFile, RowFilter};
 use super::lineage::{Aliases, KeyColumns, selection_of};
 use super::streams;
 use super::{Finding, Run, examples};
@@ -58,6 +60,7 @@ pub(super) fn may_hold(run: &Run<'_>, manifest: &DatasetManifest) -> bool {
     let (columns, doubt) = key_columns(run, manifest);
     let identifying = columns.identifying(run.target, project_of(&manifest.spec.name));
     doubt.is_some()
+        || run.copies.reach(&manifest.spec.service)
         || !columns.bound.is_empty()
         || identifying
             .iter()
@@ -67,24 +70,63 @@ pub(super) fn may_hold(run: &Run<'_>, manifest: &DatasetManifest) -> bool {
 
 /// Searches a version. If it is erased, a batch prediction must still have its file, and its uploaded spine is skipped.
 pub(super) async fn search(run: &Run<'_>, manifest: &DatasetManifest) -> Result<Contents, Failure> {
-    let (columns, doubt) = key_columns(run, manifest);
+    let (columns, _) = key_columns(run, manifest);
     let identifying = columns.identifying(run.target, project_of(&manifest.spec.name));
+    let mut contents = select(run, manifest).await?;
+    let enough = if run.options.rewrite_datasets { u64::MAX } else { 1 };
+    contents.examples.count = count_examples(run, manifest, &contents.examples.filters, enough).await?;
+    contents.spine.count = count_in_spine(run, manifest, &contents.spine.filters, enough).await?;
+    if contents.finding() == Finding::Absent {
+        contents.doubt = find_doubt(run, manifest, &columns, &identifying).await?;
+    }
+    Ok(contents)
+}
+
+/// What the result of a running build may hold. Its rows are not counted.
+pub(super) async fn of_build(run: &Run<'_>, build: &DatasetBuild) -> Result<Contents, Failure> {
+    let spec = &build.spec;
+    let unnamed = dataset::expected_manifest(build, Vec::new());
+    let mut names = spec.keep.clone();
+    names.extend(spec.label.clone());
+    if let Ok(definitions) = run.catalog.definitions(unnamed.pinned_service()) {
+        names.extend(definitions.features().into_iter().map(|it| it.name));
+    }
+    if let Some(view) = spec.spine.view().and_then(|it| run.catalog.views.get(it)) {
+        names.extend(view.join_keys.iter().map(|key| key.name.clone()));
+    } else {
+        // Any other spine passes on the join keys that the service reads.
+        let (columns, _) = key_columns(run, &unnamed);
+        let identifying = columns.identifying(run.target, project_of(&spec.name));
+        names.extend(identifying.into_iter().flatten().filter(|it| !is_lookup_key(it)));
+    }
+    // Only a masked column that the file has is listed.
+    names.extend(build.pinned.masked.iter().cloned());
+    select(run, &dataset::expected_manifest(build, names)).await
+}
+
+/// The filters of a version, without their counts.
+async fn select(run: &Run<'_>, manifest: &DatasetManifest) -> Result<Contents, Failure> {
+    let (columns, doubt) = key_columns(run, manifest);
     let mut contents = Contents::default();
     contents.add_doubt(doubt);
-    for names in &identifying {
+    for names in &columns.identifying(run.target, project_of(&manifest.spec.name)) {
         if has_values(manifest, names) {
-            let filters = RowFilter::entities(run.target, &columns, names);
+            let filters = columns.filters(run.target, names);
             contents.examples.filters.extend_from_slice(&filters);
             contents.spine.filters.extend(filters);
         } else if columns.bound.contains(names) {
             search_without_keys(run, manifest, &columns, names, &mut contents).await?;
         }
     }
-    let enough = if run.options.rewrite_datasets { u64::MAX } else { 1 };
-    contents.examples.count = count_examples(run, manifest, &contents.examples.filters, enough).await?;
-    contents.spine.count = count_in_spine(run, manifest, &contents.spine.filters, enough).await?;
-    if contents.finding() == Finding::Absent {
-        contents.doubt = find_doubt(run, manifest, &columns, &identifying).await?;
+    let copies = run.copies.of_service(&manifest.spec.service);
+    contents.examples.filters.extend(copies);
+    if run.has_erased_events {
+        // The spine no longer has them.
+        for events in &run.events {
+            if manifest.spec.spine.view() == Some(events.stream.as_str()) && !events.whole.is_empty() {
+                contents.examples.filters.push(events.filter());
+            }
+        }
     }
     Ok(contents)
 }
@@ -153,7 +195,7 @@ async fn search_without_keys(
     } else if !is_masked {
         contents.add_doubt(Some(NO_REVISION));
     } else if matches!(manifest.spec.spine, Spine::File { .. }) && manifest.erased_at.is_none() {
-        let filters = RowFilter::entities(run.target, columns, names);
+        let filters = columns.filters(run.target, names);
         contents.is_inseparable |= count_in_spine(run, manifest, &filters, 1).await? > 0;
     } else {
         contents.add_doubt(Some("it masks their join key"));
@@ -171,7 +213,7 @@ async fn find_doubt(
     let mut others = columns.related.clone();
     others.extend(identifying.iter().cloned());
     for names in &others {
-        let filters = RowFilter::entities(run.target, columns, names);
+        let filters = columns.filters(run.target, names);
         let is_in_file = has_values(manifest, names);
         let is_found = if columns.bound.contains(names) || is_in_file && identifying.contains(names) {
             false
@@ -213,8 +255,13 @@ async fn count_examples(
     if filters.is_empty() {
         return Ok(0);
     }
-    let file = KeyFile::open(run, &manifest.spec.name, std::slice::from_ref(&manifest.artifact)).await?;
-    file.count(run, filters, enough).await
+    let file = KeyFile::open(
+        run.ctx,
+        &manifest.spec.name,
+        std::slice::from_ref(&manifest.artifact),
+    )
+    .await?;
+    file.count(run.ctx, filters, enough).await
 }
 
 async fn count_in_spine(
@@ -229,6 +276,6 @@ async fn count_in_spine(
     if filters.is_empty() || manifest.erased_at.is_some() {
         return Ok(0);
     }
-    let file = KeyFile::open(run, &manifest.spec.name, std::slice::from_ref(artifact)).await?;
-    file.count(run, filters, enough).await
+    let file = KeyFile::open(run.ctx, &manifest.spec.name, std::slice::from_ref(artifact)).await?;
+    file.count(run.ctx, filters, enough).await
 }

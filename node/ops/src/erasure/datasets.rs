@@ -19,9 +19,12 @@ const PASSES_MAX: usize = 8;
 /// Whether the examples of each training set version include one of the entities.
 pub(super) type DatasetFindings = BTreeMap<(String, u64), Finding>;
 
-/// Erases or rewrites the versions that hold one of the entities. Returns the findings from before these changes.
-pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<DatasetFindings, Failure> {
-    let mut findings = DatasetFindings::new();
+/// Erases or rewrites the versions that hold one of the entities, unless `findings` has them. Adds the findings from before these changes.
+pub(super) async fn erase(
+    run: &Run<'_>,
+    findings: &mut DatasetFindings,
+    report: &mut Report,
+) -> Result<(), Failure> {
     for pass in 0..PASSES_MAX {
         // A concurrent erasure of other entities may have copied these entities' rows to a new version.
         let mut manifests = dataset::list(run.ctx, run.caller, "").await?;
@@ -30,7 +33,7 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<DatasetF
                 && !findings.contains_key(&(it.spec.name.clone(), it.version))
         });
         if manifests.is_empty() {
-            return Ok(findings);
+            return Ok(());
         }
         let mut to_rewrite: BTreeMap<String, Vec<(DatasetManifest, Contents)>> = BTreeMap::new();
         for manifest in manifests {

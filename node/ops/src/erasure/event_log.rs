@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_datasets::dataset;
+use covey_datasets::dataset::row_search::RowFilter;
 use covey_features::group::{Search, TraceMatches, logged_events};
 use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
@@ -15,7 +16,7 @@ use covey_state::jobs::dataset::Spine;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionSpec;
 use covey_state::serving::receipt::key_digest;
-use covey_state::{GroupId, Key, Timestamp};
+use covey_state::{GroupId, Key, Timestamp, Value};
 
 use super::datasets::{self, DatasetFindings};
 use super::predictions::Predictions;
@@ -36,7 +37,11 @@ struct Event {
 
 /// The events of a stored stream that refer to the entities.
 pub(super) struct ErasedEvents {
-    stream: String,
+    pub(super) stream: String,
+    /// The IDs of those that are erased as a whole.
+    pub(super) whole: BTreeSet<EntityKey>,
+    /// The rows that refer to the entities, each with its event's ID.
+    pub(super) rows: Vec<(EntityKey, Vec<Value>)>,
     /// The names of its join keys.
     names: Vec<String>,
     /// By the digest of the stream and the ID.
@@ -53,6 +58,8 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
         let mut found = ErasedEvents {
             stream: stream.definition.name.clone(),
             names: stream.join_keys.iter().map(|key| key.name.clone()).collect(),
+            whole: BTreeSet::new(),
+            rows: Vec::new(),
             events: BTreeMap::new(),
             receipt_digests: BTreeSet::new(),
         };
@@ -66,6 +73,7 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
             let is_current = matches!(scan.from, Key::Latest(..));
             for (id, row) in streams::scan_stream(run, stream, scan).await? {
                 found.add(stream, &id, Some(row.event_time), is_current);
+                found.rows.push((id, row.values));
             }
         }
         all.push(found);
@@ -76,6 +84,9 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
 
 impl ErasedEvents {
     fn add(&mut self, stream: &InstalledView, id: &EntityKey, time: Option<Timestamp>, is_whole: bool) {
+        if is_whole {
+            self.whole.insert(id.clone());
+        }
         let id = key_strings(id);
         let event = self.events.entry(key_digest(&self.stream, &id)).or_default();
         event.times.extend(time);
@@ -84,6 +95,11 @@ impl ErasedEvents {
             self.receipt_digests
                 .insert(key_digest(&stream.definition.entity, &id));
         }
+    }
+
+    /// Selects the examples that are events which are erased as a whole, in a file whose spine is the stream.
+    pub(super) fn filter(&self) -> RowFilter {
+        RowFilter::with_values(&self.names, self.whole.iter().map(key_strings).collect())
     }
 
     /// Adds the positions of a group's records that may have predictions of the events.

@@ -1,6 +1,7 @@
 //! Finds entities in training sets whose spine is another view. Such a file has the entities' features but not their join keys, so
 //! their examples are identified by the spine view's own join keys and by their time.
 
+use covey_datasets::dataset::row_search::RowFilter;
 use covey_features::group::{Pages, SpinePage, SpineRow, key_text, key_to_string};
 use covey_features::push::EVENT_TIME;
 use covey_features::snapshot;
@@ -10,7 +11,6 @@ use covey_state::jobs::dataset::{DatasetManifest, Spine};
 use covey_state::{GroupId, Timestamp, Value};
 
 use super::Run;
-use super::columns::RowFilter;
 use super::target::{KeyStrings, key_strings};
 
 /// The maximum number of examples that are identified in one training set.

@@ -5,6 +5,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_datasets::dataset::row_search::{RowFilter, matches_loosely};
 use covey_runtime::control::ControlState;
 use covey_state::DataType;
 use covey_state::access::project::project_of;
@@ -13,7 +14,6 @@ use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::registry::{VersionId, VersionSpec};
 
 use super::Target;
-use super::columns::matches_loosely;
 
 /// Sets of column names, each in the order of [`Target::names`].
 pub(super) type Aliases = BTreeSet<Vec<String>>;
@@ -138,6 +138,15 @@ impl KeyColumns {
             found.extend(named.filter(|names| !self.claims(names)).cloned());
         }
         found
+    }
+
+    /// Together, these select the rows of the entities, whose join keys are in the columns `names` of a file with this lineage.
+    pub(super) fn filters(&self, target: &Target, names: &[String]) -> Vec<RowFilter> {
+        let filter = |types: &Vec<DataType>| {
+            let columns = names.iter().cloned().zip(types.iter().copied());
+            RowFilter::with_keys(columns, target.keys_as(types))
+        };
+        self.key_types(target, names).iter().map(filter).collect()
     }
 
     /// The types that these columns were read as, or else all that the entities give their join keys.

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::pin::pin;
 
+use covey_datasets::dataset::row_search::RowFilter;
 use covey_features::group::key_text;
 use covey_features::scan::{Scan, ScanScope};
 use covey_runtime::error::Failure;
@@ -14,7 +15,6 @@ use covey_state::catalog::{ViewSelection, is_lookup_key};
 use futures::TryStreamExt as _;
 
 use super::Run;
-use super::columns::RowFilter;
 use super::target::KeyStrings;
 
 /// A search of a view ends once it has found this many keys.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_cluster::Consistency;
-use covey_features::group::{Search, TraceMatches, key_text};
+use covey_features::group::{FeatureValues, Search, TraceMatches, key_text};
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::access::project::project_of;
@@ -19,8 +19,8 @@ use covey_state::registry::VersionSpec;
 use covey_state::serving::outputs::parse_logged_name;
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{GroupId, Key, Record};
+use futures::future::try_join_all;
 
-use super::event_log::ErasedEvents;
 use super::lineage::{Aliases, KeyColumns, has_key, selection_of};
 use super::records::{count, find, purge_ancestors, unexpected_response};
 use super::{Report, Run};
@@ -29,26 +29,22 @@ use super::{Report, Run};
 pub(super) type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
 
 /// Erases the predictions, and reports those that may be the entities'. Returns the deployments in which only the events found some.
-pub(super) async fn erase(
-    run: &Run<'_>,
-    events: &[ErasedEvents],
-    report: &mut Report,
-) -> Result<BTreeSet<String>, Failure> {
-    let catalog = run.ctx.groups.fresh_catalog(run.caller).await?;
-    let mut groups = Vec::new();
-    for root in run.ctx.groups.data_groups() {
-        groups.extend(catalog.slots.family(root));
-    }
-    groups.retain(|group| !run.caller.skips(*group));
+pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<BTreeSet<String>, Failure> {
+    let events = &run.events;
+    let groups = log_groups(run).await?;
+    let searches = groups.iter().map(async |group| {
+        let mut places = candidates(run, *group).await?;
+        for stream in events {
+            stream.add_candidates(run, *group, &mut places).await?;
+        }
+        Ok::<_, Failure>((*group, places))
+    });
+    let candidates = try_join_all(searches).await?;
     let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
     let mut by_events = BTreeSet::new();
     let mut same_ids = BTreeMap::<String, BTreeSet<String>>::new();
-    for group in groups {
+    for (group, places) in candidates {
         let mut found = Predictions::new();
-        let mut places = candidates(run, group).await?;
-        for stream in events {
-            stream.add_candidates(run, group, &mut places).await?;
-        }
         for (place, mentioned) in places {
             let record = run
                 .ctx
@@ -97,6 +93,46 @@ pub(super) async fn erase(
         });
     }
     Ok(by_events)
+}
+
+/// Erases the predictions of other entities whose features have a copy of an erased value.
+pub(super) async fn erase_copies(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    for (project, values) in run.copies.by_project() {
+        let groups = log_groups(run).await?;
+        let searches = groups.iter().map(|group| find_copies(run, *group, &values));
+        for (group, mut found) in groups.iter().zip(try_join_all(searches).await?) {
+            found.retain(|place, _| project_of(&place.deployment) == project);
+            erase_in_group(run, *group, found, report).await?;
+        }
+    }
+    Ok(())
+}
+
+async fn find_copies(run: &Run<'_>, group: GroupId, copies: &FeatureValues) -> Result<Predictions, Failure> {
+    let mut all = Predictions::new();
+    let mut page = Some(PredictionLogPosition::first());
+    while let Some(after) = page {
+        let copies = copies.clone();
+        let TraceMatches::Predictions { found, next } =
+            find(run, group, Search::LoggedCopies { copies, after }).await?
+        else {
+            return Err(unexpected_response());
+        };
+        all.extend(found);
+        page = next;
+    }
+    Ok(all)
+}
+
+/// The available groups that may have logged predictions.
+async fn log_groups(run: &Run<'_>) -> Result<Vec<GroupId>, Failure> {
+    let catalog = run.ctx.groups.fresh_catalog(run.caller).await?;
+    let mut groups = Vec::new();
+    for root in run.ctx.groups.data_groups() {
+        groups.extend(catalog.slots.family(root));
+    }
+    groups.retain(|group| !run.caller.skips(*group));
+    Ok(groups)
 }
 
 /// The predictions in a group that have one of the entities' values in a column that may be a join key.

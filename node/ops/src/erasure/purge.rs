@@ -11,8 +11,9 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::periodic::NextPass;
 use covey_state::machine::clock::GroupClock;
-use covey_state::topology::NodeState;
+use covey_state::topology::{Node, NodeState};
 use covey_state::{GroupId, Key, NodeId, StateReader};
 use covey_storage::StateDb;
 use futures::future::{BoxFuture, join_all};
@@ -20,22 +21,40 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::garbage;
 
-/// How often a node checks for files to purge.
-const PURGE_INTERVAL: Duration = Duration::from_secs(600);
+/// The longest time until a node's first purge, and until it repeats one that has failed.
+const RETRY_INTERVAL: Duration = Duration::from_secs(600);
 /// How often a purge that waits for the control group checks whether this node has left it.
 const LEFT_INTERVAL: Duration = Duration::from_millis(250);
 /// How long one pass may take.
 const PASS_TIMEOUT: Duration = Duration::from_secs(3_600);
 
-/// Purges this node's files periodically.
+/// Purges this node's files periodically. All erasures since the last pass share one.
 pub fn run_purger(ctx: Context) -> BoxFuture<'static, ()> {
-    let task = ctx.periodic("erasure", PURGE_INTERVAL).delayed();
-    task.run(ctx, |ctx| Box::pin(pass(ctx)))
+    let period = RETRY_INTERVAL.min(ctx.config.purge_every);
+    let task = ctx.periodic("erasure", period).delayed();
+    task.run_paced(ctx, |ctx, next| Box::pin(pass(ctx, next)))
 }
 
-async fn pass(ctx: &Context) -> Result<(), Failure> {
-    let caller = Caller::internal("erasure").restart(Instant::now() + PASS_TIMEOUT);
-    purge_local(ctx, &caller, BTreeMap::new()).await
+async fn pass(ctx: &Context, next: &mut NextPass) -> Result<(), Failure> {
+    let began = Instant::now();
+    let caller = Caller::internal("erasure").restart(began + PASS_TIMEOUT);
+    purge_local(ctx, &caller, BTreeMap::new()).await?;
+    next.after(ctx.config.purge_every.saturating_sub(began.elapsed()));
+    Ok(())
+}
+
+/// The report of the nodes, if they purge their files by their schedules.
+pub(super) fn deferred(ctx: &Context) -> Vec<v1::CleanedNode> {
+    let catalog = ctx.control.current();
+    let nodes = catalog
+        .nodes
+        .values()
+        .filter(|node| node.state != NodeState::Removed);
+    let report = |node: &Node| v1::CleanedNode {
+        node: node.id.to_string(),
+        obstacle: "the purge is deferred for up to its `--purge-every`".to_owned(),
+    };
+    nodes.map(report).collect()
 }
 
 /// Purges every node's files, and reports whether each finished.

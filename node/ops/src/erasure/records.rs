@@ -6,16 +6,15 @@ use covey_cluster::Consistency;
 use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
 use covey_ingest::dead_letters;
 use covey_runtime::error::Failure;
-use covey_runtime::group_client::GroupWalk;
+use covey_runtime::group_client::{GroupWalk, same_kind};
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure};
 use covey_state::topology::split::SlotTable;
-use covey_state::{GroupId, Rejection, RequestId, Timestamp, ViewId};
+use covey_state::{GroupId, Key, Record, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
-use super::event_log::ErasedEvents;
 use super::report::Subject;
 use super::streams;
 use super::target::{KeyStrings, key_strings};
@@ -53,6 +52,16 @@ async fn erase_entity(
     entity: &EntityKey,
     report: &mut Report,
 ) -> Result<u64, Failure> {
+    if !has_traces(run, view, id, entity).await? {
+        // The audit log records the request, and no file gets the join key.
+        let nothing = Erasure::FilteredNotice {
+            projects: BTreeSet::new(),
+        };
+        let subject = (ObjectKind::View, view.definition.name.as_str());
+        return report
+            .propose(run, view.span.root_of_entity(entity), subject, nothing)
+            .await;
+    }
     let until = run.target.cutoffs.of(&view.join_keys, entity);
     let mut next = Some(view.span.root_of_entity(entity));
     let mut erased = 0;
@@ -88,6 +97,55 @@ async fn erase_entity(
             .map(|cut| cut.child);
     }
     Ok(erased)
+}
+
+/// Whether the state, the log or the files of the entity's current or former owners may have its rows.
+async fn has_traces(
+    run: &Run<'_>,
+    view: &InstalledView,
+    id: ViewId,
+    entity: &EntityKey,
+) -> Result<bool, Failure> {
+    // The expired events of a stream lose their current rows, and each replica removes their history at another time.
+    let expires = view.definition.stores_stream() && view.retained_since(run.ctx.clock.now()).is_some();
+    if !run.is_targeted() || run.is_repetition || expires {
+        return Ok(true);
+    }
+    let groups = &run.ctx.groups;
+    let fresh = Consistency::Linearizable;
+    let mut next = Some(view.span.root_of_entity(entity));
+    while let Some(group) = next {
+        if run.caller.skips(group) {
+            return Ok(true);
+        }
+        let keys = vec![
+            Key::Clock,
+            Key::Latest(entity.clone(), id),
+            Key::Replacement(entity.clone(), id),
+        ];
+        let records = match groups.get_many(run.caller, group, keys, fresh).await {
+            // The group has given the entity away, so only it knows whether it had any.
+            Err(Failure::Rejected(Rejection::Moved(_))) => return Ok(true),
+            records => records?,
+        };
+        if !matches!(records.as_slice(), [Some(Record::Clock(clock)), None, None] if !clock.may_have_remnants())
+        {
+            return Ok(true);
+        }
+        if !view.definition.event_key.is_empty() {
+            let first = Key::Event(entity.clone(), id, EntityKey(Vec::new()));
+            let events = groups.scan(run.caller, group, first, same_kind, 1, fresh).await?;
+            if matches!(events.first(), Some((Key::Event(owner, of, _), _)) if owner == entity && *of == id) {
+                return Ok(true);
+            }
+        }
+        let cuts = groups.cuts(run.caller, group).await?;
+        next = cuts
+            .iter()
+            .find(|cut| cut.shard.owns(entity))
+            .map(|cut| cut.child);
+    }
+    Ok(false)
 }
 
 /// Erases the dead letters that hold the entities' events in the other views of their streams.
@@ -197,16 +255,12 @@ async fn report_unmatched_letters(
 
 /// Erases the stored results of calls that read the entities' features or recorded their events. A split copies all of them to the
 /// child, whichever entities it receives.
-pub(super) async fn erase_receipts(
-    run: &Run<'_>,
-    events: &[ErasedEvents],
-    report: &mut Report,
-) -> Result<(), Failure> {
+pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
     if !run.is_v3() {
         return Ok(());
     }
     let mut digests = run.target.receipt_digests();
-    digests.extend(events.iter().flat_map(|it| &it.receipt_digests));
+    digests.extend(run.events.iter().flat_map(|it| &it.receipt_digests));
     for root in run.ctx.groups.data_groups() {
         let mut walk = GroupWalk::new(root);
         let mut counted = BTreeSet::new();

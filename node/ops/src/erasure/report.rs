@@ -193,7 +193,10 @@ fn listed(erasure: &Erasure) -> usize {
         Erasure::Outcomes { outcomes, .. } => outcomes.len(),
         Erasure::Receipts { receipts } => receipts.len(),
         Erasure::Events { events, .. } => events.len(),
-        Erasure::Notice { .. } | Erasure::Withhold { .. } => 0,
+        Erasure::Notice { .. }
+        | Erasure::FilteredNotice { .. }
+        | Erasure::Build { .. }
+        | Erasure::Withhold { .. } => 0,
         Erasure::SkippedEntry { .. } => 1,
         Erasure::Versions { versions, .. } => versions.len(),
         Erasure::DerivedVersions { versions, .. } => versions.len(),

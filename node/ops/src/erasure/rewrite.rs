@@ -3,7 +3,7 @@
 //! Invariants: one command registers a new version and erases its original, so a failure leaves both or neither done; the newest
 //! version always derives from the one that was the newest before.
 
-use covey_datasets::dataset::{self, Removal};
+use covey_datasets::dataset::{self, Removal, row_search};
 use covey_proto::v1;
 use covey_runtime::error::{Failure, chain};
 use covey_state::access::ObjectKind;
@@ -11,7 +11,7 @@ use covey_state::governance::erasure::{Erasure, REWRITES_MAX};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite, Spine};
 
 use super::contents::{Contents, Rows};
-use super::{Report, Run, columns, datasets};
+use super::{Report, Run, datasets};
 
 /// A command is sent once its manifests list this many chunks, which keeps it far below the size limit of an entry.
 const CHUNKS_PER_COMMAND: usize = 16_384;
@@ -67,7 +67,7 @@ async fn write(run: &Run<'_>, original: &DatasetManifest, contents: Contents) ->
         removed_rows: contents.examples.count,
     };
     let spine_rows = contents.spine.count;
-    let mask = |rows: Rows| (rows.count > 0).then(|| columns::mask(rows.filters));
+    let mask = |rows: Rows| (rows.count > 0).then(|| row_search::mask(rows.filters));
     let removal = Removal {
         examples: mask(contents.examples),
         spine: mask(contents.spine),

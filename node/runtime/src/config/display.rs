@@ -26,6 +26,7 @@ impl fmt::Display for Config {
         writeln!(f, "disk-full-at = {}", self.disk_full_at)?;
         writeln!(f, "verify-every = \"{}ms\"", self.verify_every.as_millis())?;
         writeln!(f, "artifact-grace = \"{}s\"", self.artifact_grace.as_secs())?;
+        writeln!(f, "purge-every = \"{}s\"", self.purge_every.as_secs())?;
         writeln!(f, "lease-reads = {}", self.lease_reads)?;
         writeln!(f, "finalize-upgrades = {}", self.finalize_upgrades)?;
         writeln!(f, "allow-external-models = {}", self.allow_external_models)?;

@@ -65,6 +65,9 @@ pub struct Options {
     /// How long to keep unreferenced artifacts. Must exceed the longest upload or backup. Use 0s to keep them forever [default: 1d]
     #[arg(long, env = "COVEY_ARTIFACT_GRACE", value_name = "LENGTH")]
     pub artifact_grace: Option<TimeSpan>,
+    /// Longest time until this node begins to remove the data of an erasure with a deferred purge from its files [default: 10m]
+    #[arg(long, env = "COVEY_PURGE_EVERY", value_name = "LENGTH")]
+    pub purge_every: Option<TimeSpan>,
     /// Serve linearizable reads under a leader lease, without contacting a quorum. Safe only if all nodes' clocks run at nearly
     /// the same rate
     #[arg(long, env = "COVEY_LEASE_READS", value_parser = BoolishValueParser::new())]
@@ -271,6 +274,7 @@ impl Options {
             disk_full_at: self.disk_full_at.or(file.disk_full_at),
             verify_every: self.verify_every.or(file.verify_every),
             artifact_grace: self.artifact_grace.or(file.artifact_grace),
+            purge_every: self.purge_every.or(file.purge_every),
             lease_reads: self.lease_reads || file.lease_reads,
             finalize_upgrades: self.finalize_upgrades || file.finalize_upgrades,
             allow_external_models: self.allow_external_models || file.allow_external_models,

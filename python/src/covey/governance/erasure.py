@@ -47,6 +47,7 @@ def erase(
     dry_run: bool = False,
     rewrite_datasets: bool = False,
     suppress_pushes: bool = False,
+    defer_purge: bool = False,
 ) -> Plan[ErasureReport]:
     """Permanently erases entities, with the predictions, training sets and batch results that contain them.
 
@@ -59,6 +60,8 @@ def erase(
         rewrite_datasets: Whether to replace each affected training set with a new version without the
             entities' rows, instead of only erasing it.
         suppress_pushes: Whether to also drop later pushes of rows whose event time is not after the erasure.
+        defer_purge: Whether to return once the data is unreadable. Each node removes it from its files within
+            its `--purge-every`, for many erasures at once.
 
     Raises:
         Error: If a training set could not be rewritten. Everything else is erased.
@@ -73,7 +76,7 @@ def erase(
             suppression = features.SuppressPushesRequest(entities=table)
             yield from effects.call(api.SUPPRESS_PUSHES, suppression, is_long=True)
         method = api.ERASE_AND_REWRITE if rewrite_datasets else api.ERASE_ENTITIES
-        request = features.EraseEntitiesRequest(entities=table)
+        request = features.EraseEntitiesRequest(entities=table, defer_purge=defer_purge)
         try:
             reply = yield from effects.call(method, request, is_long=True)
         except StateError as error:

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeSet;
 
+use covey_state::catalog::load::RetiredState;
+use covey_state::command::Command;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition, REWRITES_MAX};
 use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
 use covey_state::jobs::job::Job;
 use covey_state::key::Key;
+use covey_state::machine::change::Change;
 use covey_state::machine::clock::GroupClock;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::request::RequestId;
@@ -27,6 +30,13 @@ use crate::rows::key_ranges::ranges;
 
 /// Erases the listed records, and returns how many existed.
 pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
+    if let Some(view) = view_of_rows(erasure)
+        && RetiredState::is_dropped(draft.view(), view)?
+    {
+        // The purge removes all dropped rows.
+        draft.mark_erasure();
+        return Ok(CommandOutput::Number(0));
+    }
     let erased = match erasure {
         Erasure::Rows { view, entity } => rows(draft, *view, entity)?,
         Erasure::RowsUntil { view, entity, until } => {
@@ -55,16 +65,45 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Receipts { receipts } => self::receipts(draft, receipts)?,
         Erasure::Rewrite { name, versions } => rewrite(draft, name, versions)?,
         Erasure::SkippedEntry { group, index } => skipped_entry(draft, *group, *index)?,
-        Erasure::Notice { projects } => {
-            let index: u64 = draft.position.index;
-            for project in projects {
-                draft.put(Key::last_erasure(project), index);
-            }
-            return Ok(CommandOutput::Number(0));
-        }
+        Erasure::Notice { projects } => return notice(draft, projects, Key::last_erasure),
+        Erasure::FilteredNotice { projects } => return notice(draft, projects, Key::last_filtered_erasure),
+        Erasure::Build { id, filters } => return crate::jobs::job::filter_build(draft, id, filters),
     };
     draft.mark_erasure();
     Ok(CommandOutput::Number(erased as u64))
+}
+
+/// The view whose rows an erasure reads.
+const fn view_of_rows(erasure: &Erasure) -> Option<ViewId> {
+    match erasure {
+        Erasure::Rows { view, .. }
+        | Erasure::RowsUntil { view, .. }
+        | Erasure::Events { view, .. }
+        | Erasure::Versions { view, .. }
+        | Erasure::DerivedVersions { view, .. }
+        | Erasure::Withhold { view, .. } => Some(*view),
+        Erasure::DeadLetters { .. }
+        | Erasure::Predictions { .. }
+        | Erasure::Outcomes { .. }
+        | Erasure::Dataset { .. }
+        | Erasure::Job { .. }
+        | Erasure::Receipts { .. }
+        | Erasure::Rewrite { .. }
+        | Erasure::SkippedEntry { .. }
+        | Erasure::Notice { .. }
+        | Erasure::FilteredNotice { .. }
+        | Erasure::Build { .. } => None,
+    }
+}
+
+/// Stores the entry's index under each project's key.
+#[allow(clippy::unnecessary_wraps, reason = "it is the result of a command")]
+fn notice(draft: &mut Draft<'_>, projects: &BTreeSet<String>, key: fn(&str) -> Key) -> PlanResult {
+    let index: u64 = draft.position.index;
+    for project in projects {
+        draft.put(key(project), index);
+    }
+    Ok(CommandOutput::Number(0))
 }
 
 /// Replaces receipts with tombstones, which expire with their response bucket.
@@ -277,6 +316,27 @@ where
     let count = found.len();
     found.into_iter().for_each(|key| draft.delete(key));
     Ok(count)
+}
+
+/// Whether a decision may leave values in the group's log or files that its state lacks; see [`GroupClock::has_discarded`].
+pub(crate) fn discards(draft: &Draft<'_>, before: &GroupClock, command: &Command, is_rejected: bool) -> bool {
+    if draft.version.lacks(ClusterFeature::TargetedErasure) {
+        return false;
+    }
+    // Earlier versions did not record it.
+    if before.version.lacks(ClusterFeature::TargetedErasure) && before.now > Timestamp::MIN {
+        return true;
+    }
+    if is_rejected {
+        return command.is_high_volume() || matches!(command, Command::Stream(_) | Command::UpdateLetters(_));
+    }
+    let deletes_letters = |change: &Change| {
+        matches!(
+            change,
+            Change::Delete(Key::DeadLetter(..)) | Change::DeleteRange(Key::DeadLetter(..), _)
+        )
+    };
+    draft.changes().iter().any(deletes_letters)
 }
 
 /// When a group reaches cluster version 4, records its last erasure under the empty project name: it may have concerned any project.

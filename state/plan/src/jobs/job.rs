@@ -27,7 +27,7 @@ use covey_state::registry::output_files::OutputFiles;
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::registry::{check_artifact, check_numbers, check_strings};
 
-pub(crate) use self::build::register as register_build;
+pub(crate) use self::build::{filter as filter_build, register as register_build};
 pub(crate) use self::custom::check_program;
 
 /// Maximum number of steps per job.
@@ -227,6 +227,7 @@ fn put(draft: &mut Draft<'_>, mut job: Job) {
         }
         if let Some(build) = &mut job.spec.build {
             build.parts = Vec::new();
+            build.filters = Vec::new();
         }
     }
     draft.put(Key::Job(job.id.clone()), job);

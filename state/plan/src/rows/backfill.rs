@@ -10,6 +10,7 @@ use std::ops::{ControlFlow, Range};
 
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::backfill::BackfillCursor;
+use covey_state::catalog::load::RetiredState;
 use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
@@ -43,6 +44,10 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
     let is_converted = is_converted(draft, id)?;
     let head = newest_schema(draft, id, draft.get(&Key::SchemaHead(id))?)?;
     let is_retired = draft.view().get(&Key::Retired(id))?.is_some();
+    let dropped = RetiredState::dropped_ids(draft.view())?;
+    if dropped.contains(&id) {
+        return Ok(CommandOutput::Done);
+    }
     let cursor = draft.get::<BackfillCursor>(&key)?;
     let cursor = cursor.or_else(|| (!is_converted && !is_retired).then(|| start(Vec::new(), false)));
     let Some((cursor, view)) = cursor.zip(head) else {
@@ -54,6 +59,7 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
         sealer: Sealer::new(&view, draft.now),
         cleared: ClearedColumns::of(&view),
         cursor: &cursor,
+        dropped,
         rows: 0,
         rows_max: rows.max(1),
     };
@@ -105,6 +111,8 @@ struct Step<'a> {
     sealer: Sealer,
     cleared: ClearedColumns,
     cursor: &'a BackfillCursor,
+    /// The ids whose rows only some replicas still have.
+    dropped: BTreeSet<ViewId>,
     rows: u64,
     /// The step ends at the first full second after this many rows.
     rows_max: u64,
@@ -158,6 +166,9 @@ impl Step<'_> {
             let (Key::Latest(entity, view) | Key::Replacement(entity, view)) = key else {
                 return ControlFlow::Break(());
             };
+            if self.dropped.contains(view) {
+                return ControlFlow::Continue(());
+            }
             scanned += 1;
             if scanned > PAGE_ENTITIES && entity != first && entities.last() != Some(entity) {
                 next = Some(entity.clone());

@@ -17,6 +17,7 @@ use covey_state::machine::request::RequestId;
 use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure};
 use covey_state::machine::version::ClusterFeature;
+use covey_state::record::Record;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
 use covey_state::rows::event::{Event, EventVersion};
@@ -27,7 +28,7 @@ use covey_state::value::Value;
 
 use super::events::{EventChanges, backdate, derived, rebuild, ties};
 use super::write::{Derivation, Rows, Write};
-use super::{Batch, Schemas, ValidRow, check, last_copies, letters, load, packed, put_rows};
+use super::{Batch, Schemas, ValidRow, check, key_ranges, last_copies, letters, load, packed, put_rows};
 use crate::catalog::newest_schema;
 use crate::draft::{Draft, PlanError, PlanResult};
 use crate::topology::split;
@@ -68,6 +69,10 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
                 draft.put(Key::Derivation(*view, *scanned), cursor.clone());
             }
         }
+        StreamCommand::Expire(stream, _)
+        | StreamCommand::Return(stream, _)
+        | StreamCommand::Settle { stream, .. }
+            if RetiredState::is_dropped(draft.view(), *stream)? => {}
         StreamCommand::Expire(stream, events) => expire(draft, *stream, events)?,
         StreamCommand::Barrier => {}
         StreamCommand::Backdate(command) => return backdate::backdate(draft, command),
@@ -208,12 +213,45 @@ pub(crate) fn erase_events(
         keys,
         current,
         Batch {
-            entities,
+            entities: entities.clone(),
             rows: Vec::new(),
         },
         &changes,
     )?;
+    if head.is_derived() && draft.version.supports(ClusterFeature::TargetedErasure) {
+        for entity in &entities {
+            forget_if_emptied(draft, view, entity, events, oldest)?;
+        }
+    }
     Ok(erased)
+}
+
+/// Deletes the records that outlast an entity's events, if all of those are among the `erased`. Its join key is one of their values.
+fn forget_if_emptied(
+    draft: &mut Draft<'_>,
+    view: ViewId,
+    entity: &EntityKey,
+    erased: &BTreeSet<(EntityKey, EntityKey)>,
+    oldest: Timestamp,
+) -> Result<(), Fault> {
+    let mut has_events = false;
+    let first = Key::Event(entity.clone(), view, EntityKey(Vec::new()));
+    draft.scan(&first, &mut |key, record| {
+        let (Key::Event(owner, id, event), Record::Event(stored)) = (key, record) else {
+            return ControlFlow::Break(());
+        };
+        if owner != *entity || id != view {
+            return ControlFlow::Break(());
+        }
+        has_events = stored.is_retained(oldest) && !erased.contains(&(owner, event));
+        if has_events { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    })?;
+    if !has_events {
+        draft.delete(Key::Replacement(entity.clone(), view));
+        let [.., (first_tile, after_tiles)] = key_ranges::ranges(view, entity);
+        draft.delete_range(first_tile, after_tiles);
+    }
+    Ok(())
 }
 
 /// Keeps a stored stream's events from its views, until these versions are erased.

@@ -3,14 +3,17 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use covey_state::catalog::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, RETIRED_MAX, RetiredState};
+use covey_state::catalog::load::{CLEAR_BATCH_MAX, LoadCommand, Loads, NO_ROWS, RETIRED_MAX, RetiredState};
 use covey_state::catalog::{InstalledView, Phase};
 use covey_state::entity::EntityKey;
 use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::key::Key;
+use covey_state::machine::change::Change;
 use covey_state::machine::output::CommandOutput;
+use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{check_limit, wrong_state};
 use covey_state::machine::version::ClusterFeature;
+use covey_state::record::Record;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::history::{self, HistoryEntry};
 
@@ -50,6 +53,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &LoadCommand) -> PlanResult
             Ok(CommandOutput::Done)
         }
         LoadCommand::Clear(id, entities) => clear(draft, *id, entities),
+        LoadCommand::Drop(id) => drop_rows(draft, *id),
     }
 }
 
@@ -61,6 +65,32 @@ pub(crate) fn check_open(draft: &Draft<'_>, schema: &InstalledView) -> Result<()
     let state = "closed to these rows, because a load has ended meanwhile";
     let hint = "push them again, under another request id or sequence number";
     Err(wrong_state("feature view", &schema.definition.name, state, hint).into())
+}
+
+/// Records that the group has rows under the ids that a decision writes to.
+pub(crate) fn note_rows(draft: &mut Draft<'_>) -> Result<(), Fault> {
+    if draft.version.lacks(ClusterFeature::DroppedRows) {
+        return Ok(());
+    }
+    let mut ids = Vec::new();
+    for change in draft.changes() {
+        if let Change::Put(key, _) = change
+            && let Some(id) = key.view_of_rows()
+            && !ids.contains(&id)
+        {
+            ids.push(id);
+        }
+    }
+    for id in ids {
+        if !may_have_rows(draft, id)? {
+            draft.put(Key::Columnar(id), Record::Marker);
+        }
+    }
+    Ok(())
+}
+
+fn may_have_rows(draft: &Draft<'_>, id: ViewId) -> Result<bool, Fault> {
+    Ok(draft.view().get(&Key::Columnar(id))? != Some(NO_ROWS))
 }
 
 fn require_view(draft: &Draft<'_>, name: &str) -> Result<InstalledView, PlanError> {
@@ -156,6 +186,50 @@ fn estimate_bytes(draft: &Draft<'_>, id: ViewId, entities: &[EntityKey]) -> Resu
     Ok(bytes as u64)
 }
 
+/// Takes the same time for any number of rows. A group without any keeps its files and its incremental backups.
+fn drop_rows(draft: &mut Draft<'_>, id: ViewId) -> PlanResult {
+    if RetiredState::is_dropped(draft.view(), id)? {
+        return Ok(CommandOutput::Done);
+    }
+    if may_have_rows(draft, id)? {
+        // Only each replica can estimate their size.
+        draft.mark_deletion(1);
+    }
+    draft.put(Key::Retired(id), RetiredState::Dropped);
+    delete_records(draft, id)?;
+    // Deleting dead letters makes the next erasure purge the group.
+    let mut has_letters = false;
+    draft.scan(&Key::DeadLetter(id, 0, 0), &mut |key, _| {
+        has_letters = matches!(key, Key::DeadLetter(owner, ..) if owner == id);
+        ControlFlow::Break(())
+    })?;
+    if has_letters {
+        delete_letters(draft, id);
+    }
+    Ok(CommandOutput::Done)
+}
+
+fn delete_letters(draft: &mut Draft<'_>, id: ViewId) {
+    draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
+}
+
+/// Deletes the markers, cursors and counts of an id.
+fn delete_records(draft: &mut Draft<'_>, id: ViewId) -> Result<(), PlanError> {
+    for key in [
+        Key::Backfill(id),
+        Key::Omissions(id),
+        Key::LetterCounts(id),
+        Key::Columnar(id),
+    ] {
+        if draft.view().get(&key)?.is_some() {
+            draft.delete(key);
+        }
+    }
+    crate::rows::derivation::forget(draft, id)?;
+    stored_rows::delete_view_counts(draft, id, Timestamp::MAX)?;
+    Ok(())
+}
+
 fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResult {
     check_limit(
         entities.len(),
@@ -166,21 +240,11 @@ fn clear(draft: &mut Draft<'_>, id: ViewId, entities: &[EntityKey]) -> PlanResul
         None => return Err(wrong_state("view", &id.to_string(), "in use", "close it first").into()),
         Some(RetiredState::Closed) => {
             draft.put(Key::Retired(id), RetiredState::Cleared);
-            for key in [
-                Key::Backfill(id),
-                Key::Omissions(id),
-                Key::LetterCounts(id),
-                Key::Columnar(id),
-            ] {
-                if draft.view().get(&key)?.is_some() {
-                    draft.delete(key);
-                }
-            }
-            crate::rows::derivation::forget(draft, id)?;
-            stored_rows::delete_view_counts(draft, id, Timestamp::MAX)?;
-            draft.delete_range(Key::DeadLetter(id, 0, 0), Key::DeadLetter(id, u64::MAX, 0));
+            delete_records(draft, id)?;
+            delete_letters(draft, id);
         }
         Some(RetiredState::Cleared) => {}
+        Some(RetiredState::Dropped) => return Ok(CommandOutput::Done),
     }
     if draft.version.supports(ClusterFeature::Reclaim) && !entities.is_empty() {
         let bytes = estimate_bytes(draft, id, entities)?;

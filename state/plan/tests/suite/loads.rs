@@ -7,8 +7,9 @@ use proptest::prelude::*;
 use covey_plan::invariants::violations;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::load::LoadCommand::{Abandon, Begin, Clear, Close, Forget, Switch};
-use covey_state::catalog::load::RETIRED_MAX;
+use covey_state::catalog::load::{LoadCommand, RETIRED_MAX, RetiredState};
 use covey_state::entity::EntityKey;
+use covey_state::machine::clock::GroupClock;
 use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, Key, Record, ViewId};
 
@@ -30,6 +31,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Command> {
         id().prop_map(|id| Abandon(name(), id)),
         id().prop_map(|id| Forget(name(), id)),
         id().prop_map(Close),
+        id().prop_map(LoadCommand::Drop),
         id().prop_map(|id| Clear(id, vec![EntityKey::text("c1")])),
     ];
     step.prop_map(Command::Load)
@@ -138,4 +140,25 @@ fn clearing_requires_a_closed_id_and_preserves_other_ids() {
     );
     world.execute(clear()).unwrap();
     assert_eq!((row_keys(&world), violations(&world.map)), (expected, Vec::new()));
+}
+
+fn clock(world: &TestGroup) -> GroupClock {
+    GroupClock::try_from(world.get(&Key::Clock).unwrap()).unwrap()
+}
+
+#[test]
+fn dropping_an_id_is_a_deletion_only_in_a_group_with_its_rows() {
+    for has_rows in [false, true] {
+        let mut world =
+            TestGroup::after([Command::InstallSchema(samples::installed(samples::payments(), 1))]);
+        if has_rows {
+            world
+                .execute(samples::push(vec![samples::payment("c1", 0, 1.0)]))
+                .unwrap();
+        }
+        world.execute(Command::Load(LoadCommand::Drop(VIEW))).unwrap();
+        assert_eq!(clock(&world).deleted.is_some(), has_rows);
+        assert_eq!(clock(&world).may_have_remnants(), has_rows);
+        assert_eq!(world.get(&Key::Retired(VIEW)), Some(RetiredState::Dropped.into()));
+    }
 }

@@ -224,6 +224,7 @@ pub(super) fn load(command: &LoadCommand) -> Facts<'_> {
         LoadCommand::Switch(view, _, _) => Some(alter("end load").on(View, view)),
         LoadCommand::Abandon(view, _) => Some(alter("abandon load").on(View, view)),
         LoadCommand::Forget(_, _) | LoadCommand::Close(_) | LoadCommand::Clear(_, _) => INTERNAL,
+        LoadCommand::Drop(_) => return facts(DroppedRows.since(), INTERNAL, Nothing),
     };
     facts(BulkLoads.since(), effect, Nothing)
 }
@@ -256,6 +257,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         Of::RowsUntil { view: _, entity: _, until: _ } => (Suppression, Nothing),
         Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
         Of::DerivedVersions { view: _, versions: _ } | Of::Withhold { view: _, history: _, versions: _ } => (StreamRecovery, Nothing),
+        Of::FilteredNotice { projects: _ } | Of::Build { id: _, filters: _ } => (TargetedErasure, Nothing),
         Of::SkippedEntry { group, index } => return facts(SkippedEntries.since(), alter("delete skipped entry").on_all(Cluster).detail(entry_name(*group, *index)), Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };

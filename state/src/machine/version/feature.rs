@@ -221,5 +221,9 @@ features! {
         InputLag,
         /// Confirmed and approved deletions by sources, and rereads of history.
         SourceReviews,
+        /// Erasures that filter running builds, remove copies in windows, and skip the groups that never had the entity.
+        TargetedErasure,
+        /// The rows of retired view IDs are dropped by compactions.
+        DroppedRows,
     }
 }

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use super::key_text;
 
 /// The numbers of records that a reply scans, and of those that it returns.
-const SCANNED_MAX: usize = 200_000;
+pub(super) const SCANNED_MAX: usize = 200_000;
 const FOUND_MAX: usize = 1_000;
 
 /// A page of a search in the current or in the replaced rows.
@@ -56,6 +56,13 @@ impl EventScan {
         [Key::Latest(first(), view), Key::Replaced(first(), view, newest)]
     }
 
+    /// Whether a row of the stream refers to one of the entities.
+    pub(super) fn matches(&self, id: &EntityKey, row: &Row) -> bool {
+        let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+        let until = texts(&self.fields, &id, &row.values).and_then(|it| self.keys.get(&it));
+        until.is_some_and(|until| row.event_time <= *until)
+    }
+
     pub(super) fn run(&self, group: &dyn StateReader) -> Result<EventMatches, Fault> {
         let mut found = Vec::new();
         let mut next = None;
@@ -71,15 +78,7 @@ impl EventScan {
             scanned += 1;
             if let (Key::Latest(id, view) | Key::Replaced(id, view, _), Record::Row(row)) = (key, record)
                 && *view == self.stream
-                && let Some(texts) = texts(
-                    &self.fields,
-                    &id.0.iter().map(Value::from).collect::<Vec<_>>(),
-                    &row.values,
-                )
-                && self
-                    .keys
-                    .get(&texts)
-                    .is_some_and(|until| row.event_time <= *until)
+                && self.matches(id, row)
             {
                 found.push((id.clone(), row.clone()));
             }

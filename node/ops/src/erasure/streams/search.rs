@@ -13,7 +13,8 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::row::Row;
 use covey_state::value::Value;
-use covey_state::{Key, Timestamp};
+use covey_state::{GroupId, Key, Timestamp};
+use futures::future::try_join_all;
 
 use super::{key_fields, rebuilds};
 use crate::erasure::Run;
@@ -154,8 +155,18 @@ pub(in crate::erasure) async fn scan_stream(
     stream: &InstalledView,
     scan: EventScan,
 ) -> Result<Vec<(EntityKey, Row)>, Failure> {
+    let scans = stream.span.roots().map(|root| scan_family(run, root, &scan));
+    Ok(try_join_all(scans).await?.concat())
+}
+
+/// Searches a group and its descendants.
+async fn scan_family(
+    run: &Run<'_>,
+    root: GroupId,
+    scan: &EventScan,
+) -> Result<Vec<(EntityKey, Row)>, Failure> {
     let mut rows = Vec::new();
-    let mut walk = GroupWalk::of_span(stream.span);
+    let mut walk = GroupWalk::new(root);
     while let Some(group) = walk.current() {
         let mut next = if run.caller.skips(group) { None } else { Some(scan.from.clone()) };
         while let Some(from) = next {

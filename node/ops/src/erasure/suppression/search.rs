@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow_array::RecordBatch;
 use covey_cluster::Consistency;
 use covey_datasets::dataset;
+use covey_datasets::dataset::row_search;
 use covey_features::group::{self, Bounds, KeyLayout, KeyScan, Query, Reply, Search, TraceMatches, key_text};
 use covey_files::{Converter, check_type};
 use covey_runtime::artifacts::LocalArtifact;
@@ -19,8 +20,6 @@ use covey_state::rows::suppression::ListFile;
 use covey_state::{DataType, Digest, GroupId, Key, Record, Timestamp, Value};
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReaderBuilder;
-
-use crate::erasure::columns;
 
 /// A Parquet file: its description, the name of its object, and its parts.
 type File = (String, String, Vec<Artifact>);
@@ -195,7 +194,7 @@ fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>,
     for (position, (layout, types)) in wanted.layouts.iter().zip(&wanted.key_types).enumerate() {
         for names in &layout.aliases {
             let keys = names.iter().zip(types).map(|(declared, &data_type)| {
-                let at = columns::position(&stored, declared)?;
+                let at = row_search::position(&stored, declared)?;
                 check_type(head.schema().field(at), Some(data_type)).ok()?;
                 Some(KeyColumn {
                     declared,
@@ -213,7 +212,7 @@ fn read(file: LocalArtifact, wanted: &Wanted) -> Result<BTreeSet<EntityStrings>,
         .iter()
         .flat_map(|(_, keys)| keys.iter().map(|key| key.stored));
     let projection = ProjectionMask::columns(head.parquet_schema(), names);
-    let mut converter = columns::key_converter(&head)?;
+    let mut converter = row_search::key_converter(&head)?;
     let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
     for batch in reader.with_projection(projection).build()? {
         let batch = batch?;

@@ -1,6 +1,7 @@
 //! Samples of the formats that cluster version 5 adds.
 
 use covey_state::catalog::event_roles::{EventDefinition, KnownAt};
+use covey_state::catalog::load::LoadCommand;
 use covey_state::catalog::transformation::Expression;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
@@ -23,7 +24,7 @@ use crate::suite::outbox::claim;
 use crate::suite::retraining::{RETEST, drift, first_run, start};
 use crate::suite::sequence_claims;
 use crate::suite::world::{START, TestGroup};
-use crate::suite::{combined, event_rules, last_copies, samples};
+use crate::suite::{builds, combined, event_rules, last_copies, samples};
 
 fn alert(run: Result<u64, String>) -> Command {
     Command::ReportDrift {
@@ -181,6 +182,15 @@ fn commands() -> Vec<(&'static str, Command)> {
             "Erase.Withhold",
             last_copies::withhold(last_copies::kept_event().lost()[0].row),
         ),
+        ("Erase.Build", builds::filter(7..9)),
+        (
+            "Erase.FilteredNotice",
+            Command::Erase(Erasure::FilteredNotice {
+                projects: ["ads".to_owned()].into(),
+            }),
+        ),
+        ("Load.Drop", Command::Load(LoadCommand::Drop(samples::VIEW))),
+        ("RegisterBuild.filtered", builds::register_filtered(1)),
         ("Suppress.Confirm", last_copies::confirm(START)),
         ("Recover.Reconciled", reconciled()),
         (

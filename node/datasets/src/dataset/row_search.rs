@@ -1,73 +1,121 @@
 //! Searches Parquet files for rows with given values in some columns.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use arrow_array::RecordBatch;
-use covey_datasets::dataset::RowMask;
-use covey_features::group::key_text;
+use arrow_array::cast::AsArray as _;
+use arrow_array::{Array as _, ArrayRef, RecordBatch};
+use arrow_schema::Field;
+use covey_features::group::{key_text, value_texts};
 use covey_files::{Cell, Converter};
 use covey_runtime::artifacts::LocalArtifact;
+use covey_runtime::context::Context;
 use covey_runtime::error::{BoxError, Failure};
 use covey_state::DataType;
+use covey_state::jobs::build_filter::{HashedRows, hash};
 use covey_state::registry::Artifact;
 use parquet::arrow::ProjectionMask;
 use parquet::arrow::arrow_reader::{ArrowReaderMetadata, ParquetRecordBatchReaderBuilder};
 
-use super::lineage::KeyColumns;
-use super::target::KeyStrings;
-use super::{Run, Target};
+use super::rewrite::RowMask;
+
+/// The values of rows as strings, each in the order of a filter's columns.
+type KeyStrings = BTreeSet<Vec<String>>;
 
 /// Selects rows by some of their columns. It selects none from a file that lacks one of them.
 #[derive(Debug, Clone)]
-pub(super) struct RowFilter {
+pub struct RowFilter {
     /// At least one column, with the type that it is read as; `None` for the file's own.
     columns: Vec<(String, Option<DataType>)>,
-    /// The values to find; `None` finds the rows in which one is missing.
-    values: Option<Arc<KeyStrings>>,
+    /// Whether there is one column, whose lists match by any of their elements.
+    by_element: bool,
+    values: Arc<Values>,
+}
+
+/// What a filter finds.
+#[derive(Debug)]
+enum Values {
+    Texts(KeyStrings),
+    /// The values with these hashes for the job with this ID.
+    Hashes(String, BTreeSet<u64>),
+    /// The rows in which a value is missing.
+    Missing,
+}
+
+impl Values {
+    /// `None` stands for a row with a null.
+    fn contain(&self, texts: Option<&[String]>) -> bool {
+        match self {
+            Self::Texts(all) => texts.is_some_and(|it| all.contains(it)),
+            Self::Hashes(job, all) => texts.is_some_and(|it| all.contains(&hash(job, it))),
+            Self::Missing => texts.is_none(),
+        }
+    }
 }
 
 /// An open file.
-pub(super) struct KeyFile {
+pub struct KeyFile {
     file: LocalArtifact,
     head: ArrowReaderMetadata,
     /// The names of its columns.
-    pub(super) columns: Vec<String>,
+    pub columns: Vec<String>,
 }
 
 impl RowFilter {
-    /// Together, these select the rows of the entities, whose join keys are in the columns `names` of a file with this lineage.
-    pub(super) fn entities(target: &Target, lineage: &KeyColumns, names: &[String]) -> Vec<Self> {
-        let filter = |types: &Vec<DataType>| {
-            Self::with_keys(
-                names.iter().cloned().zip(types.iter().copied()),
-                target.keys_as(types),
-            )
-        };
-        lineage.key_types(target, names).iter().map(filter).collect()
-    }
-
     /// The rows with these join keys, which are in columns with these names and declared types.
-    pub(super) fn with_keys(columns: impl Iterator<Item = (String, DataType)>, keys: KeyStrings) -> Self {
+    pub fn with_keys(columns: impl Iterator<Item = (String, DataType)>, keys: KeyStrings) -> Self {
         Self {
             columns: columns.map(|(name, data_type)| (name, Some(data_type))).collect(),
-            values: Some(Arc::new(keys)),
+            by_element: false,
+            values: Arc::new(Values::Texts(keys)),
         }
     }
 
     /// The rows with these values in these columns, which a node has written.
-    pub(super) fn with_values(names: &[String], values: KeyStrings) -> Self {
+    pub fn with_values(names: &[String], values: KeyStrings) -> Self {
         Self {
-            values: Some(Arc::new(values)),
+            values: Arc::new(Values::Texts(values)),
             ..Self::missing(names)
         }
     }
 
+    /// The rows whose value in a column is one of these, or is a list with one; see [`value_texts`].
+    pub fn with_element(name: &str, texts: &BTreeSet<String>) -> Self {
+        let values = texts.iter().map(|text| vec![text.clone()]).collect();
+        Self {
+            by_element: true,
+            ..Self::with_values(&[name.to_owned()], values)
+        }
+    }
+
+    /// The same filter without its values, to be stored with the job that has this ID.
+    pub fn to_hashes(&self, job: &str) -> HashedRows {
+        let hashes = match &*self.values {
+            Values::Texts(all) => all.iter().map(|texts| hash(job, texts)).collect(),
+            Values::Hashes(_, hashes) => hashes.clone(),
+            Values::Missing => BTreeSet::new(),
+        };
+        HashedRows {
+            columns: self.columns.clone(),
+            by_element: self.by_element,
+            hashes,
+        }
+    }
+
+    pub(super) fn from_hashes(job: &str, rows: &HashedRows) -> Self {
+        Self {
+            columns: rows.columns.clone(),
+            by_element: rows.by_element,
+            values: Arc::new(Values::Hashes(job.to_owned(), rows.hashes.clone())),
+        }
+    }
+
     /// The rows with a null in one of these columns.
-    pub(super) fn missing(names: &[String]) -> Self {
+    pub fn missing(names: &[String]) -> Self {
         Self {
             columns: names.iter().map(|name| (name.clone(), None)).collect(),
-            values: None,
+            by_element: false,
+            values: Arc::new(Values::Missing),
         }
     }
 
@@ -89,6 +137,13 @@ impl RowFilter {
         let Some(positions) = self.positions(names) else {
             return Ok(());
         };
+        if self.by_element {
+            for position in positions {
+                let field = batch.schema_ref().field(position);
+                self.mark_elements(field, batch.column(position), converter, marks)?;
+            }
+            return Ok(());
+        }
         let mut columns: Vec<Vec<Cell>> = Vec::new();
         for (position, (name, data_type)) in positions.into_iter().zip(&self.columns) {
             columns.push(converter.cells(
@@ -104,10 +159,35 @@ impl RowFilter {
                 Err(invalid) => Some(key_text(&invalid.placeholder).unwrap_or_default()),
             };
             let key: Option<Vec<String>> = columns.iter().map(text).collect();
-            *mark |= match &self.values {
-                Some(values) => key.is_some_and(|key| values.contains(&key)),
-                None => key.is_none(),
-            };
+            *mark |= self.values.contain(key.as_deref());
+        }
+        Ok(())
+    }
+
+    fn mark_elements(
+        &self,
+        field: &Field,
+        column: &ArrayRef,
+        converter: &mut Converter,
+        marks: &mut [bool],
+    ) -> Result<(), BoxError> {
+        let is_match = |cell: &Cell| {
+            let texts = cell.as_ref().map(value_texts).unwrap_or_default();
+            texts.chunks(1).any(|text| self.values.contain(Some(text)))
+        };
+        let Some(lists) = column.as_list_opt::<i32>() else {
+            let cells = converter.cells(field.name(), field, column, None)?;
+            for (mark, cell) in marks.iter_mut().zip(&cells) {
+                *mark |= is_match(cell);
+            }
+            return Ok(());
+        };
+        // A converter would read a list of floats as a vector, which has less precision.
+        let element = Field::new(field.name(), lists.value_type(), true);
+        let cells = converter.cells(field.name(), &element, lists.values(), None)?;
+        for (row, bounds) in lists.value_offsets().windows(2).enumerate() {
+            let elements = &cells[usize::try_from(bounds[0])?..usize::try_from(bounds[1])?];
+            marks[row] |= lists.is_valid(row) && elements.iter().any(is_match);
         }
         Ok(())
     }
@@ -115,11 +195,10 @@ impl RowFilter {
 
 impl KeyFile {
     /// Reads the footer of a multipart file that belongs to the object `owner`.
-    pub(super) async fn open(run: &Run<'_>, owner: &str, parts: &[Artifact]) -> Result<Self, Failure> {
-        let file = run.ctx.artifacts.of(owner).open_lazy(parts)?;
+    pub async fn open(ctx: &Context, owner: &str, parts: &[Artifact]) -> Result<Self, Failure> {
+        let file = ctx.artifacts.of(owner).open_lazy(parts)?;
         let shared = file.clone();
-        let head = run
-            .ctx
+        let head = ctx
             .compute
             .run(move || covey_files::read_parquet_metadata(&shared))
             .await;
@@ -134,22 +213,17 @@ impl KeyFile {
     }
 
     /// Whether it has all these columns.
-    pub(super) fn has(&self, names: &[String]) -> bool {
+    pub fn has(&self, names: &[String]) -> bool {
         names.iter().all(|name| position(&self.columns, name).is_some())
     }
 
     /// Whether any of the filters selects a row.
-    pub(super) async fn has_row(&self, run: &Run<'_>, filters: &[RowFilter]) -> Result<bool, Failure> {
-        Ok(self.count(run, filters, 1).await? > 0)
+    pub async fn has_row(&self, ctx: &Context, filters: &[RowFilter]) -> Result<bool, Failure> {
+        Ok(self.count(ctx, filters, 1).await? > 0)
     }
 
     /// The number of rows that any of the filters selects. The search ends once it has found `enough`.
-    pub(super) async fn count(
-        &self,
-        run: &Run<'_>,
-        filters: &[RowFilter],
-        enough: u64,
-    ) -> Result<u64, Failure> {
+    pub async fn count(&self, ctx: &Context, filters: &[RowFilter], enough: u64) -> Result<u64, Failure> {
         let positions = filters
             .iter()
             .filter_map(|filter| filter.positions(&self.columns));
@@ -176,20 +250,20 @@ impl KeyFile {
             }
             Ok(found)
         };
-        let found = run.ctx.compute.run(read).await;
+        let found = ctx.compute.run(read).await;
         found.map_err(|error| Failure::internal("reading the file", error))
     }
 }
 
 /// Leaves out the rows that any of the filters selects.
-pub(super) fn mask(filters: Vec<RowFilter>) -> RowMask {
+pub fn mask(filters: Vec<RowFilter>) -> RowMask {
     Arc::new(move |head: &ArrowReaderMetadata, batch: &RecordBatch| {
         marks(&filters, batch, &mut key_converter(head)?)
     })
 }
 
 /// Reads a file's join keys as its build or job did. Earlier releases accepted any metadata, so invalid conventions count as none.
-pub(super) fn key_converter(head: &ArrowReaderMetadata) -> Result<Converter, BoxError> {
+pub fn key_converter(head: &ArrowReaderMetadata) -> Result<Converter, BoxError> {
     // Only timestamp columns need to be listed, and a join key is never one.
     let converter = Converter::for_parquet(head, std::iter::empty());
     let bare = || head.schema().as_ref().clone().with_metadata(HashMap::new());
@@ -211,22 +285,41 @@ fn marks(
 }
 
 /// Finds a column as the readers of uploaded files do: by its exact name, or else ignoring case and surrounding spaces.
-pub(super) fn position(columns: &[String], name: &str) -> Option<usize> {
+pub fn position(columns: &[String], name: &str) -> Option<usize> {
     let exact = columns.iter().position(|column| column == name);
     exact.or_else(|| columns.iter().position(|column| matches_loosely(column, name)))
 }
 
 /// Whether the readers of uploaded files take two names for the same column.
-pub(super) fn matches_loosely(one: &str, other: &str) -> bool {
+pub fn matches_loosely(one: &str, other: &str) -> bool {
     one.trim().to_lowercase() == other.trim().to_lowercase()
 }
 
 #[cfg(test)]
 mod tests {
-    use arrow_array::{ArrayRef, StringArray};
+    use arrow_array::types::Float64Type;
+    use arrow_array::{ListArray, StringArray};
 
     use super::*;
-    use crate::erasure::target::tests::airport;
+
+    #[test]
+    fn a_list_is_selected_by_any_element_also_through_its_hash() {
+        let lists = [
+            Some(vec![Some(1.5), Some(0.1)]),
+            None,
+            Some(vec![Some(7.0)]),
+            Some(vec![]),
+        ];
+        let lists: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Float64Type, _, _>(lists));
+        let batch = RecordBatch::try_from_iter([("last", lists)]).unwrap();
+        let filter = RowFilter::with_element("last", &["0.1", "7"].map(str::to_owned).into());
+        let hashed = RowFilter::from_hashes("job", &filter.to_hashes("job"));
+        for filter in [filter, hashed] {
+            let mut converter = Converter::new(&batch.schema()).unwrap();
+            let found = marks(&[filter], &batch, &mut converter).unwrap();
+            assert_eq!(found, [true, false, true, false]);
+        }
+    }
 
     #[test]
     fn rows_are_selected_by_any_filter_whose_columns_exist() {
@@ -239,7 +332,8 @@ mod tests {
         let converter = Converter::new(&batch.schema()).unwrap();
         let marks = |filters: &[RowFilter], batch| marks(filters, batch, &mut converter.clone());
         let by = |name: &str| {
-            RowFilter::entities(&airport(), &KeyColumns::default(), &[name.to_owned()]).remove(0)
+            let columns = [(name.to_owned(), DataType::String)];
+            RowFilter::with_keys(columns.into_iter(), [vec!["JFK".to_owned()]].into())
         };
         assert_eq!(
             marks(&[by("origin"), by("hub")], &batch).unwrap(),

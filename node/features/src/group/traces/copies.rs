@@ -1,0 +1,126 @@
+//! Finds the values that only erased events have, and their copies in logged features. Needs cluster version 5.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::discriminant;
+use std::ops::ControlFlow;
+
+use covey_state::catalog::stream::Field;
+use covey_state::entity::EntityKey;
+use covey_state::monitoring::prediction_log::ServedRows;
+use covey_state::serving::outputs::parse_logged_name;
+use covey_state::{Fault, Key, Record, StateReader, Value};
+use serde::{Deserialize, Serialize};
+
+use super::events::{EventScan, SCANNED_MAX};
+use super::key_text;
+
+/// Values by the name of a feature; see [`value_texts`].
+pub type FeatureValues = BTreeMap<String, BTreeSet<String>>;
+
+/// A page of a search for values in the rows that an erasure keeps.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValueScan {
+    /// The rows that the erasure removes, and where the page begins.
+    pub erased: EventScan,
+    /// The events of which it removes all rows.
+    pub whole: BTreeSet<EntityKey>,
+    /// The values to find in each field; see [`value_texts`].
+    pub values: Vec<(Field, BTreeSet<String>)>,
+}
+
+/// The result of a [`ValueScan`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissingValues {
+    /// The values that the page does not have.
+    pub values: Vec<(Field, BTreeSet<String>)>,
+    /// Where the next page begins; `None` at the end, or if no value is missing.
+    pub next: Option<Key>,
+}
+
+/// The forms in which a value, or the elements of a list, are compared with their copies. A window may change a number's type.
+pub fn value_texts(value: &Value) -> Vec<String> {
+    match value {
+        Value::List(list) => list.values().flat_map(|it| value_texts(&it)).collect(),
+        Value::Float32(number) => value_texts(&Value::Float64(f64::from(*number))),
+        Value::Float64(number) => vec![key_text(value).unwrap_or_else(|| number.to_string())],
+        Value::Int64(_) => {
+            // Windows such as `max` return the nearest float.
+            let rounded = value.as_number().and_then(|it| key_text(&Value::Float64(it)));
+            let mut texts: Vec<String> = key_text(value).into_iter().chain(rounded).collect();
+            texts.dedup();
+            texts
+        }
+        // A flag identifies nobody.
+        Value::Bool(_) => Vec::new(),
+        other => Vec::from_iter(key_text(other)),
+    }
+}
+
+impl ValueScan {
+    pub(super) fn run(&self, group: &dyn StateReader) -> Result<MissingValues, Fault> {
+        let mut values = self.values.clone();
+        let mut next = None;
+        let mut scanned = 0;
+        let from = &self.erased.from;
+        group.scan_borrowed(from, &mut |key, record| {
+            if discriminant(key) != discriminant(from) || values.is_empty() {
+                return ControlFlow::Break(());
+            }
+            if scanned == SCANNED_MAX {
+                next = Some(key.clone());
+                return ControlFlow::Break(());
+            }
+            scanned += 1;
+            if let (Key::Latest(id, view) | Key::Replaced(id, view, _), Record::Row(row)) = (key, record)
+                && *view == self.erased.stream
+                && !self.whole.contains(id)
+                && !self.erased.matches(id, row)
+            {
+                let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+                for (field, missing) in &mut values {
+                    for text in value_texts(field.value(&id, &row.values)) {
+                        missing.remove(&text);
+                    }
+                }
+                values.retain(|(_, missing)| !missing.is_empty());
+            }
+            ControlFlow::Continue(())
+        })?;
+        Ok(MissingValues { values, next })
+    }
+}
+
+/// The ids of the predictions that have one of the values in its feature, or in an output that reads the feature.
+pub(super) fn ids_with_copies(rows: &ServedRows, copies: &FeatureValues) -> BTreeSet<String> {
+    let mut ids = BTreeSet::new();
+    for column in &rows.features {
+        let names = match parse_logged_name(&column.name) {
+            Some((_, inputs)) => inputs.collect(),
+            None => vec![column.name.clone()],
+        };
+        for erased in names.iter().filter_map(|name| copies.get(name)) {
+            for (value, id) in column.values.iter().zip(&rows.ids) {
+                if value_texts(value).iter().any(|text| erased.contains(text)) {
+                    ids.insert(id.clone());
+                }
+            }
+        }
+    }
+    ids
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_number_has_one_text_in_all_types() {
+        assert_eq!(value_texts(&Value::Int32(7)), ["7"]);
+        assert_eq!(value_texts(&Value::Float64(7.0)), ["7"]);
+        assert_eq!(value_texts(&Value::Float32(0.1)), ["0.10000000149011612"]);
+        assert_eq!(value_texts(&Value::Int64(7)), ["7"]);
+        let texts = value_texts(&Value::Int64((1 << 53) + 1));
+        assert_eq!(texts, ["9007199254740993", "9007199254740992"]);
+        assert_eq!(value_texts(&Value::Null), [""; 0]);
+    }
+}

@@ -1,0 +1,220 @@
+//! Finds the values of erased events that windows have copied into the stored features of other entities.
+//!
+//! For example, a shop's last three customers are in the examples and logged predictions of its later orders. A value counts as erased
+//! if no remaining event has it in that column: the customer's ID does, and a department that others also bought from does not.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use covey_datasets::dataset::row_search::RowFilter;
+use covey_features::group::{FeatureValues, Search, TraceMatches, ValueScan, value_texts};
+use covey_runtime::error::Failure;
+use covey_runtime::group_client::GroupWalk;
+use covey_state::access::project::project_of;
+use covey_state::catalog::revision::ServiceRevision;
+use covey_state::catalog::stream::Field;
+use covey_state::catalog::{InstalledView, ViewSelection};
+use covey_state::governance::erasure::kinds::WindowValue;
+use covey_state::{GroupId, Value};
+use futures::future::try_join_all;
+
+use super::event_log::ErasedEvents;
+use super::records::{find, unexpected_response};
+use super::{Run, streams};
+
+/// Values by the field of a stream.
+type FieldValues = Vec<(Field, BTreeSet<String>)>;
+
+/// The erased values that the features of each service may have, in any of its revisions.
+#[derive(Default)]
+pub(super) struct Copies(BTreeMap<String, FeatureValues>);
+
+impl Copies {
+    /// Call it before the events are erased.
+    pub(super) async fn find(run: &Run<'_>) -> Result<Self, Failure> {
+        let mut all = Self::default();
+        if !run.is_targeted() {
+            return Ok(all);
+        }
+        for events in &run.events {
+            let Some(stream) = run.catalog.views.get(&events.stream) else {
+                continue;
+            };
+            let mut features = Vec::new();
+            for (definitions, _) in &run.lineage.services {
+                let service = &definitions.service.name;
+                let copying = copying_features(run, stream, definitions);
+                features.extend(copying.into_iter().map(|(name, field)| (service, name, field)));
+            }
+            let fields = features.iter().map(|(_, _, field)| *field);
+            let values = erased_values(run, stream, events, values_of(events, fields)).await?;
+            for (service, name, field) in features {
+                if let Some((_, texts)) = values.iter().find(|(it, _)| *it == field) {
+                    let known = all.0.entry(service.clone()).or_default();
+                    known.entry(name).or_default().extend(texts.iter().cloned());
+                }
+            }
+        }
+        Ok(all)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether the features of a service may have an erased value.
+    pub(super) fn reach(&self, service: &str) -> bool {
+        self.0.contains_key(service)
+    }
+
+    /// Together, these select the rows with a copy in a file of a service's features.
+    pub(super) fn of_service(&self, service: &str) -> Vec<RowFilter> {
+        self.0.get(service).map(filters).unwrap_or_default()
+    }
+
+    /// The values of all services, by project.
+    pub(super) fn by_project(&self) -> BTreeMap<&str, FeatureValues> {
+        let mut projects = BTreeMap::<&str, FeatureValues>::new();
+        for (service, features) in &self.0 {
+            let known = projects.entry(project_of(service)).or_default();
+            for (name, texts) in features {
+                known
+                    .entry(name.clone())
+                    .or_default()
+                    .extend(texts.iter().cloned());
+            }
+        }
+        projects
+    }
+
+    /// Like [`Self::of_service`], for any service of a project.
+    pub(super) fn of_project(&self, project: &str) -> Vec<RowFilter> {
+        self.by_project().get(project).map(filters).unwrap_or_default()
+    }
+}
+
+fn filters(features: &FeatureValues) -> Vec<RowFilter> {
+    let filter = |(name, texts): (&String, &BTreeSet<String>)| RowFilter::with_element(name, texts);
+    features.iter().map(filter).collect()
+}
+
+/// The features of a service that can repeat a value of an erased event for another entity, each with the stream's field.
+fn copying_features(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    definitions: &ServiceRevision,
+) -> Vec<(String, Field)> {
+    let mut found = Vec::new();
+    for selection in &definitions.service.views {
+        let Some(view) = definitions.views.get(&selection.view) else {
+            continue;
+        };
+        // The examples of the entities, and those of their events, are found by their keys.
+        let is_own = run.target.owns(view) || (view.definition.stores_stream() && selection.keys.is_empty());
+        if view.definition.stream == stream.definition.stream && !is_own {
+            found.extend(selected_copies(stream, view, selection));
+        }
+    }
+    for transformation in &definitions.service.transformations {
+        let inputs = transformation.expression.features();
+        let read = found.iter().filter(|(name, _)| inputs.contains(name.as_str()));
+        let computed: Vec<_> = read
+            .map(|(_, field)| (transformation.name.clone(), *field))
+            .collect();
+        found.extend(computed);
+    }
+    found
+}
+
+/// The selected columns, and the selected windows that repeat values.
+fn selected_copies(
+    stream: &InstalledView,
+    view: &InstalledView,
+    selection: &ViewSelection,
+) -> Vec<(String, Field)> {
+    let definition = &view.definition;
+    let mut found = Vec::new();
+    for column in &definition.columns {
+        let Some((field, _)) = stream.source_of(definition, column) else {
+            continue;
+        };
+        let mut names = vec![column.name.clone()];
+        for window in &definition.aggregates {
+            if window.column == column.name && window.function.window_value() == WindowValue::Copy {
+                names.push(window.name());
+            }
+        }
+        if !selection.features.is_empty() {
+            names.retain(|name| selection.features.contains(name));
+        }
+        found.extend(names.iter().map(|name| (selection.name_of(name), field)));
+    }
+    found
+}
+
+/// The values that the events have in these fields.
+fn values_of(events: &ErasedEvents, fields: impl Iterator<Item = Field>) -> FieldValues {
+    let mut all = FieldValues::new();
+    for field in fields {
+        if all.iter().any(|(known, _)| *known == field) {
+            continue;
+        }
+        let mut texts = BTreeSet::new();
+        for (id, values) in &events.rows {
+            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+            texts.extend(value_texts(field.value(&id, values)));
+        }
+        all.push((field, texts));
+    }
+    all.retain(|(_, texts)| !texts.is_empty());
+    all
+}
+
+/// Those of the values that no remaining event has.
+async fn erased_values(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    events: &ErasedEvents,
+    mut values: FieldValues,
+) -> Result<FieldValues, Failure> {
+    for erased in streams::scans(run, stream) {
+        let scan = ValueScan {
+            erased,
+            whole: events.whole.clone(),
+            values: values.clone(),
+        };
+        let searches = stream
+            .span
+            .roots()
+            .map(|root| missing_values(run, root, scan.clone()));
+        for missing in try_join_all(searches).await? {
+            for (field, texts) in &mut values {
+                let still = missing.iter().find(|(it, _)| it == field);
+                texts.retain(|text| still.is_some_and(|(_, it)| it.contains(text)));
+            }
+        }
+        values.retain(|(_, texts)| !texts.is_empty());
+    }
+    Ok(values)
+}
+
+/// The values that a group and its descendants lack.
+async fn missing_values(run: &Run<'_>, root: GroupId, mut scan: ValueScan) -> Result<FieldValues, Failure> {
+    let first = scan.erased.from.clone();
+    let mut walk = GroupWalk::new(root);
+    while let Some(group) = walk.current()
+        && !scan.values.is_empty()
+    {
+        let mut next = if run.caller.skips(group) { None } else { Some(first.clone()) };
+        while let Some(from) = next {
+            scan.erased.from = from;
+            let search = Search::MissingValues(Box::new(scan.clone()));
+            let TraceMatches::MissingValues(page) = find(run, group, search).await? else {
+                return Err(unexpected_response());
+            };
+            scan.values = page.values;
+            next = page.next;
+        }
+        walk.advance(&run.ctx.groups, run.caller).await?;
+    }
+    Ok(scan.values)
+}

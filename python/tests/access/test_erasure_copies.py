@@ -1,0 +1,148 @@
+"""An erasure removes the copies of erased events that windows and other entities' keys have made."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path
+
+import pandas as pd
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+from support.launcher import Cluster, cli, wait_until
+
+import covey
+from covey.expressions.events import Events
+
+pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
+
+# They share no substrings, which compression would replace.
+CUSTOMER, DEVICE, STREET = "Kq7ZxW93mVb2", "Hy5TnR81pLc4", "Jd6GsF02wQe8"
+LATITUDE = 52.123456789
+ERASED = 7
+
+
+def orders(count: int = 20) -> pd.DataFrame:
+    rows = pd.DataFrame({"id": range(count), "ts": pd.date_range("2025-01-01", periods=count, freq="h")})
+    rows = rows.assign(customer="c1", device="d1", shop="s1", street="High St", item="tea", latitude=1.5)
+    # No float64 has the erased account number.
+    rows["account"] = [2**53 + 1 if it == ERASED else 5 for it in range(count)]
+    rows["y"] = rows["id"] % 2 == 0
+    rows.loc[ERASED, ["customer", "device", "street", "latitude"]] = [CUSTOMER, DEVICE, STREET, LATITUDE]
+    return rows
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with Cluster(tmp_path, nodes=1) as cluster:
+        yield cluster
+
+
+def stream(client: covey.Client, count: int = 20) -> Events:
+    """Stores the orders, and makes customers an entity."""
+    events = client.events("orders", orders(count), id="id", time="ts", known={"y": "1h"})
+    events.training_set([events.by("customer").count("7d")], label="y", name="counts")
+    return events
+
+
+def ids(client: covey.Client, name: str) -> list[int]:
+    return pa.table(client.dataset(name))["id"].to_pylist()
+
+
+def finished_rows(cluster: Cluster, job: str) -> int:
+    found = re.search(r"\d+", cli(cluster.nodes[0].endpoint, "job", "show", job)["progress"])
+    return int(found[0]) if found else 0
+
+
+def files_with_secrets(directory: Path) -> list[str]:
+    """Searches the bytes of all files but the databases' file lists, and the rows of Parquet files."""
+    found = []
+    for path in directory.rglob("*"):
+        if path.name.startswith(("MANIFEST", "LOG")):
+            continue
+        with suppress(FileNotFoundError, IsADirectoryError):
+            content = path.read_bytes()
+            if content.endswith(b"PAR1"):
+                content += str(pq.read_table(pa.BufferReader(content)).to_pylist()).encode()
+            found += [f"{it} in {path}" for it in (CUSTOMER, DEVICE, STREET) if it.encode() in content]
+    return found
+
+
+@pytest.mark.parametrize("entity", [{"customer": CUSTOMER}, {"id": ERASED}], ids=["customer", "event"])
+def test_no_file_keeps_a_value_of_a_list_window_or_the_key_of_another_entity(
+    cluster: Cluster, tmp_path: Path, entity: dict[str, object]
+) -> None:
+    client = cluster.client
+    events = stream(client)
+    shop = events.by("shop")
+    features = [
+        events.by("device").count("7d"),
+        shop["customer"].last_n(3, "7d"),
+        shop["street"].last_n(2, "7d").alias("streets"),
+        shop["item"].last_n(3, "7d"),
+    ]
+    events.training_set(features, label="y", name="whole")
+    events.training_set(features, label="y", name="later", since=orders().ts[ERASED + 2])
+    assert files_with_secrets(tmp_path)
+
+    planned = client.erase(entity, rewrite_datasets=True, dry_run=True)
+    report = client.erase(entity, rewrite_datasets=True)
+
+    # The next three orders have the customer in their window. All have tea, which the others bought too.
+    assert ids(client, "whole") == [*range(ERASED), *range(ERASED + 4, 20)]
+    assert ids(client, "later") == list(range(ERASED + 4, 20))
+    assert planned.erased[("training set rows", "later version 1")] == 2
+    assert report.erased[("training set rows", "later version 1")] == 2
+    wait_until(lambda: not files_with_secrets(tmp_path))
+
+
+def test_a_set_with_a_copied_number_is_erased_and_one_with_statistics_is_kept(cluster: Cluster) -> None:
+    client = cluster.client
+    events = stream(client)
+    shop = events.by("shop")
+    latitude = shop["latitude"]
+    copies = {
+        "largest": latitude.max("7d"),
+        "highest": latitude.quantile(0.999, "7d"),
+        "rounded": shop["account"].max("7d"),
+    }
+    since = orders().ts[ERASED + 1]
+    for name, feature in copies.items():
+        events.training_set([feature], label="y", name=name, since=since)
+    events.training_set([latitude.mean("7d"), latitude.min("7d")], label="y", name="means", since=since)
+    client.erase({"customer": CUSTOMER})
+    for name in copies:
+        with pytest.raises(covey.StateError, match="erased"):
+            client.dataset(name)
+    assert ids(client, "means") == list(range(ERASED + 1, 20))
+
+
+def test_other_customers_predictions_with_a_copied_value_are_erased(cluster: Cluster) -> None:
+    client = cluster.client
+    events = stream(client)
+    data = events.training_set([events.by("shop")["latitude"].max("2h")], label="y", name="largest")
+    endpoint = data.train("naive_bayes").deploy()
+    for name, hour in (("before", ERASED), ("copy", ERASED + 1), ("after", ERASED + 9)):
+        client.predict(endpoint.name, {"shop": "s1"}, as_of=orders().ts[hour], ids=[name])
+    report = client.erase({"customer": CUSTOMER})
+    assert report.erased[("predictions", endpoint.name)] == 1
+
+
+def test_a_running_build_of_events_loses_their_examples_and_copies(cluster: Cluster, tmp_path: Path) -> None:
+    client = cluster.client
+    events = stream(client, 1_000)
+    features = [events.by("customer").count("7d"), events.by("shop")["street"].last_n(2, "7d")]
+    events.training_set(features, label="y", name="streets")
+    # Each part is committed separately, so the build takes far longer than the erasure.
+    spine = ["--spine-view=orders", "--keep-ties", "--label=y", "--part-rows=2", "--no-wait"]
+    spine += ["--from=2025-01-01", "--until=2026-01-01"]
+    job = cli(cluster.nodes[0].endpoint, "dataset", "build", "slow", "--service=streets", *spine)["job"]
+    wait_until(lambda: finished_rows(cluster, job) > ERASED + 5)
+    report = client.erase({"customer": CUSTOMER})
+    assert any(job in line for line in report.left)
+    client.wait_for_job(job)
+    assert ids(client, "slow") == [*range(ERASED), *range(ERASED + 3, 1_000)]
+    client.erase({"customer": CUSTOMER})
+    wait_until(lambda: not files_with_secrets(tmp_path))
