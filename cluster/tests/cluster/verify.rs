@@ -176,11 +176,7 @@ async fn a_comparison_continues_at_a_new_mark_after_a_purge() {
         .verify(GROUP, &nodes, deadline(), |_| has_page.notify_one());
     let purge = async {
         has_page.notified().await;
-        leader
-            .host()
-            .reclaim_state(GROUP, deadline().into())
-            .await
-            .unwrap();
+        leader.host().reclaim_state(GROUP, deadline()).await.unwrap();
     };
     let (result, ()) = tokio::join!(comparison, purge);
     let result = result.unwrap();

@@ -27,6 +27,8 @@ LONG_TIMEOUT = 6 * 3_600.0
 _BACKOFF, _BACKOFF_MAX = 0.05, 1.0
 # The least delays between the attempts of a request that a busy node keeps rejecting.
 _BUSY_BACKOFF, _BUSY_BACKOFF_MAX = 0.01, 0.5
+# A retry needs this long, or a quarter of a shorter timeout. Otherwise its timeout would hide the error.
+_ATTEMPT_SECONDS = 0.25
 _REQUESTS_PER_RETRY = 10
 _SAVED_RETRIES_MAX = 10
 _ALLOW_STALE = (("covey-allow-stale", "true"),)
@@ -71,7 +73,9 @@ class Attempts:
         self.metadata = metadata(access) + (_ALLOW_STALE if call.allows_stale else ())
         self.node = first
         self._nodes = len(access.endpoints)
-        self._deadline = time.monotonic() + (LONG_TIMEOUT if call.is_long else access.timeout)
+        timeout = LONG_TIMEOUT if call.is_long else access.timeout
+        self._deadline = time.monotonic() + timeout
+        self._attempt_seconds = min(_ATTEMPT_SECONDS, timeout / 4)
         self._failed = 0
         self._is_first = call.is_first
         self._rejected = 0
@@ -100,7 +104,8 @@ class Attempts:
             delay = max(delay, min(_BUSY_BACKOFF * 2 ** min(self._rejected, 16), _BUSY_BACKOFF_MAX))
             delay *= random.uniform(1.0, 1.5)  # noqa: S311 (jitter, not cryptography)
             self._rejected += 1
-        if delay >= self.remaining():
+        # Another node is tried at once, however little time remains.
+        if delay and delay + self._attempt_seconds >= self.remaining():
             return None
         is_shed = any(name == "covey-overloaded" for name, _ in trailers)
         return None if is_shed and not self._budget.withdraw() else delay
