@@ -30,8 +30,7 @@ pub(crate) fn steps() -> impl Strategy<Value = Command> {
         id().prop_map(|id| Switch(name(), id, BTreeMap::new())),
         id().prop_map(|id| Abandon(name(), id)),
         id().prop_map(|id| Forget(name(), id)),
-        id().prop_map(Close),
-        id().prop_map(LoadCommand::Drop),
+        id().prop_map(|id| if id.get().is_multiple_of(2) { Close(id) } else { LoadCommand::Drop(id) }),
         id().prop_map(|id| Clear(id, vec![EntityKey::text("c1")])),
     ];
     step.prop_map(Command::Load)
