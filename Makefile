@@ -326,6 +326,14 @@ lifecycle: release python-environment ## Faults: check SEQUENCES=500 random life
 	@cd python && COVEY_LIFECYCLE_SEQUENCES=$(SEQUENCES) COVEY_LIFECYCLE_SEED=$(FIRST) \
 		$(PYTHON)/environment/bin/python -m pytest tests/compat/test_lifecycle.py
 
+MINUTES ?= 60
+
+.PHONY: soak
+soak: $(if $(BINARY),,release) python-environment ## Faults: run ingestion, serving and all maintenance at once on three regions for MINUTES=60, on the release build or BINARY
+	@$(MAKE) --no-print-directory python-install COVEY=$(or $(BINARY),$(RELEASE))
+	@PYTHONPATH=jepsen-tests:python/tests $(PYTHON)/environment/bin/python -m soak --covey $(or $(BINARY),$(RELEASE)) \
+		--minutes $(MINUTES) --output $(JEPSEN_OUTPUT)-soak
+
 LARGE_GB ?= 5
 
 .PHONY: large-test
