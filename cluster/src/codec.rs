@@ -136,12 +136,8 @@ pub(crate) fn load_applied(bytes: Option<&Bytes>) -> Result<(Option<LogId>, Stor
 
 /// Builds a snapshot record from its last log id, membership and manifest.
 pub(crate) fn snapshot_record(meta: &SnapshotMeta, manifest: Bytes) -> wire::SnapshotRecord {
-    let meta = wire::SnapshotMeta {
-        last_log_id: meta.last_log_id.as_ref().map(log_id),
-        last_membership: Some(stored_membership(&meta.last_membership)),
-    };
     wire::SnapshotRecord {
-        meta: Some(meta),
+        meta: Some(snapshot_meta(meta)),
         manifest,
     }
 }
@@ -149,12 +145,22 @@ pub(crate) fn snapshot_record(meta: &SnapshotMeta, manifest: Bytes) -> wire::Sna
 /// Splits a snapshot record into metadata and manifest.
 pub(crate) fn snapshot_record_from(record: wire::SnapshotRecord) -> Result<(SnapshotMeta, Bytes), Error> {
     let meta = required("snapshot record", "meta", record.meta)?;
+    Ok((snapshot_meta_from(meta)?, record.manifest))
+}
+
+pub(crate) fn snapshot_meta(meta: &SnapshotMeta) -> wire::SnapshotMeta {
+    wire::SnapshotMeta {
+        last_log_id: meta.last_log_id.as_ref().map(log_id),
+        last_membership: Some(stored_membership(&meta.last_membership)),
+    }
+}
+
+pub(crate) fn snapshot_meta_from(meta: wire::SnapshotMeta) -> Result<SnapshotMeta, Error> {
     let membership = required("snapshot record", "last_membership", meta.last_membership)?;
-    let meta = SnapshotMeta {
+    Ok(SnapshotMeta {
         last_log_id: meta.last_log_id.map(log_id_from),
         last_membership: stored_membership_from(membership)?,
-    };
-    Ok((meta, record.manifest))
+    })
 }
 
 /// A snapshot record on disk, as release 77fd508 wrote it.

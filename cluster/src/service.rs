@@ -4,6 +4,7 @@ mod checksums;
 mod exchange;
 mod outcome;
 mod receiver;
+mod relay;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -83,6 +84,7 @@ type FrameStream = Pin<Box<dyn Stream<Item = Result<wire::Frame, Status>> + Send
 impl PeerService for PeerEndpoint {
     type ExchangeStream = FrameStream;
     type InstallSnapshotStream = ReceiverStream<Result<wire::SnapshotReply, Status>>;
+    type RelaySnapshotStream = ReceiverStream<Result<wire::RelaySnapshotReply, Status>>;
 
     async fn exchange(
         &self,
@@ -100,6 +102,25 @@ impl PeerService for PeerEndpoint {
         let from = self.admit(&request)?;
         let replies = receiver::receive(Arc::clone(&self.inner), from, request.into_inner());
         Ok(Response::new(replies))
+    }
+
+    async fn find_snapshot(
+        &self,
+        request: Request<wire::FindSnapshotRequest>,
+    ) -> Result<Response<wire::FindSnapshotReply>, Status> {
+        self.admit(&request)?;
+        Ok(Response::new(relay::find(&self.inner, request.get_ref().group)))
+    }
+
+    async fn relay_snapshot(
+        &self,
+        request: Request<wire::RelaySnapshotRequest>,
+    ) -> Result<Response<Self::RelaySnapshotStream>, Status> {
+        self.admit(&request)?;
+        Ok(Response::new(relay::start(
+            Arc::clone(&self.inner),
+            request.into_inner(),
+        )))
     }
 
     async fn change_members(

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use covey_state::GroupId;
+use covey_state::{GroupId, NodeId};
 use covey_storage::{Encryption, GroupLog, GroupState, SnapshotManifest};
 use parking_lot::Mutex;
 
@@ -33,6 +33,13 @@ pub(crate) use recovery::{LogState, Recoveries, progress_timeout};
 pub(crate) struct GroupSnapshot {
     pub(crate) meta: SnapshotMeta,
     pub(crate) data: SnapshotData,
+}
+
+/// A snapshot that another member has begun to send.
+#[derive(Debug, Clone)]
+pub(crate) struct Offer {
+    pub(crate) holder: NodeId,
+    pub(crate) meta: SnapshotMeta,
 }
 
 /// The number of the next directory. No number is used twice in a process, not even by a store that is opened again, because an
@@ -96,7 +103,7 @@ impl SnapshotStore {
     }
 
     /// A snapshot of `state`, which has reached `meta`, for a member that needs one. If a snapshot is already being sent to
-    /// others, and the log still has the entries after it, returns that one.
+    /// others, by this node or an earlier leader, and the log still has the entries after it, returns that one.
     pub(crate) fn for_transfer(
         &self,
         meta: SnapshotMeta,
@@ -105,21 +112,25 @@ impl SnapshotStore {
         let bounds = self.log.bounds();
         let bounds = bounds.map_err(Error::storage("read the bounds of the log", self.log.id()))?;
         let mut outgoing = self.outgoing.lock();
-        let reusable = outgoing.as_ref().and_then(|(meta, source)| {
-            let end = meta.last_log_id.map_or(0, |last| last.index + 1);
-            let data = SnapshotData::from_source(source.upgrade()?);
-            let snapshot = GroupSnapshot {
-                meta: meta.clone(),
-                data,
+        let is_continued =
+            |meta: &SnapshotMeta| meta.last_log_id.map_or(0, |last| last.index + 1) >= bounds.first_index;
+        if let Some(own) = upgrade(outgoing.as_ref()).filter(|it| is_continued(&it.meta)) {
+            let Some(Offer { holder, meta }) = own.data.take_offer().filter(|it| is_continued(&it.meta))
+            else {
+                return Ok(own);
             };
-            (end >= bounds.first_index && !snapshot.data.is_invalid()).then_some(snapshot)
-        });
-        if let Some(snapshot) = reusable {
-            return Ok(snapshot);
+            let data = SnapshotData::held_by(holder, &self.recoveries);
+            *outgoing = Some((meta.clone(), data.downgrade()));
+            return Ok(GroupSnapshot { meta, data });
         }
         let data = self.capture(state);
         *outgoing = Some((meta.clone(), data.downgrade()));
         Ok(GroupSnapshot { meta, data })
+    }
+
+    /// The snapshot that this node has begun to send, as long as it can continue that.
+    pub(crate) fn unfinished(&self) -> Option<GroupSnapshot> {
+        upgrade(self.outgoing.lock().as_ref()).filter(|it| it.data.can_be_relayed())
     }
 
     /// A snapshot of the current state.
@@ -138,6 +149,14 @@ impl SnapshotStore {
     pub(crate) fn scratch(&self) -> Result<SnapshotDir, Error> {
         scratch(&self.path)
     }
+}
+
+/// The outgoing snapshot, if it is in use and valid.
+fn upgrade(outgoing: Option<&(SnapshotMeta, Weak<Source>)>) -> Option<GroupSnapshot> {
+    let (meta, source) = outgoing?;
+    let data = SnapshotData::from_source(source.upgrade()?);
+    let meta = meta.clone();
+    (!data.is_invalid()).then_some(GroupSnapshot { meta, data })
 }
 
 /// A new directory in `path`.

@@ -14,6 +14,7 @@ mod outbox;
 mod peer_identity;
 mod pipeline;
 mod retry_cache;
+mod snapshot_relay;
 mod snapshot_sender;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -36,7 +36,7 @@ impl Host {
     }
 
     /// Purges the local log up to `through` and compacts the group's files to remove all data deleted by then. A member that
-    /// still needs those entries gets a snapshot. Takes at most as long as rewriting the group.
+    /// still needs those entries gets a snapshot. Takes at most as long as rewriting the group. Returns the size of the new state files.
     ///
     /// # Errors
     /// [`Error::NotHosted`] when there is no local replica, [`Error::Deadline`] when the purge times out or an older view stays
@@ -46,7 +46,7 @@ impl Host {
         group: GroupId,
         through: u64,
         deadline: impl Into<Instant> + Send,
-    ) -> Result<(), Error> {
+    ) -> Result<u64, Error> {
         self.compact_until(group, through, deadline.into()).await
     }
 
@@ -55,7 +55,7 @@ impl Host {
         group: GroupId,
         through: u64,
         deadline: Instant,
-    ) -> BoxFuture<'_, Result<(), Error>> {
+    ) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
             let replica = self.purge_log(group, through, deadline).await?;
             // A partially received snapshot also holds old data.
@@ -127,11 +127,12 @@ impl Host {
         })
     }
 
-    /// Returns the disk space of the data that a group has deleted from its state. Takes as long as rewriting the group.
+    /// Frees the disk space of the data that a group has deleted from its state, and returns the size of the new files. Takes as long as
+    /// rewriting the group.
     ///
     /// # Errors
     /// As [`Self::compact`].
-    pub fn reclaim_state(&self, group: GroupId, deadline: Instant) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn reclaim_state(&self, group: GroupId, deadline: Instant) -> BoxFuture<'_, Result<u64, Error>> {
         Box::pin(async move {
             let state = self.inner.stores.statedb.group(group);
             let reading = state.clone();

@@ -4,17 +4,21 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Weak};
 
+use covey_state::NodeId;
 use covey_storage::{Export, GroupState, GroupView, SnapshotManifest};
 use parking_lot::Mutex;
 
-use super::Recoveries;
+use super::{Offer, Recoveries};
 use crate::blocking::{blocking_in_bulk, spawn_detached};
 use crate::error::Error;
 use crate::stores::corruption::CorruptionTracker;
 use crate::throttle::ByteThrottle;
+
+/// A snapshot is no longer offered after this many relays have failed, because its holder may be unable to reach the member.
+const FAILED_RELAYS_MAX: u32 = 3;
 
 /// The consensus library's snapshot data: a view of a state, or the files that were written from one. Clones share it.
 #[derive(Debug, Clone)]
@@ -28,6 +32,14 @@ pub(crate) struct Source {
     corruption: CorruptionTracker,
     /// The recovering members of the source group.
     recoveries: Arc<Recoveries>,
+    /// The earlier leader that has the files, if this node has adopted its snapshot.
+    holder: Option<NodeId>,
+    /// Whether the other members have been asked for theirs, and the one that may replace this one.
+    has_asked: AtomicBool,
+    offer: Mutex<Option<Offer>>,
+    /// Whether any of the files is written.
+    has_files: AtomicBool,
+    failed_relays: AtomicU32,
 }
 
 /// Progress in writing the files. A step that fails leaves it as it was.
@@ -43,8 +55,8 @@ enum ExportProgress {
     Running(Box<Export>, SnapshotDir),
     /// All files are written.
     Complete(SnapshotFiles),
-    /// A step has panicked.
-    Poisoned,
+    /// A step has panicked, or another node has the files.
+    Impossible,
 }
 
 /// The files of a snapshot, which stay as long as this value does. Clones share them.
@@ -81,7 +93,18 @@ impl SnapshotData {
             state: state.clone(),
             path: path.to_owned(),
         };
-        Self::new(progress, corruption.clone(), Arc::clone(recoveries))
+        Self::new(progress, corruption.clone(), Arc::clone(recoveries), None)
+    }
+
+    /// A snapshot that another member sends.
+    pub(super) fn held_by(holder: NodeId, recoveries: &Arc<Recoveries>) -> Self {
+        let corruption = CorruptionTracker::default();
+        Self::new(
+            ExportProgress::Impossible,
+            corruption,
+            Arc::clone(recoveries),
+            Some(holder),
+        )
     }
 
     /// A snapshot whose files exist.
@@ -90,6 +113,7 @@ impl SnapshotData {
             ExportProgress::Complete(files),
             CorruptionTracker::default(),
             Arc::default(),
+            None,
         )
     }
 
@@ -97,13 +121,51 @@ impl SnapshotData {
         Self(source)
     }
 
-    fn new(progress: ExportProgress, corruption: CorruptionTracker, recoveries: Arc<Recoveries>) -> Self {
+    fn new(
+        progress: ExportProgress,
+        corruption: CorruptionTracker,
+        recoveries: Arc<Recoveries>,
+        holder: Option<NodeId>,
+    ) -> Self {
         Self(Arc::new(Source {
             progress: Mutex::new(progress),
             invalid: AtomicBool::new(false),
             corruption,
             recoveries,
+            holder,
+            has_asked: AtomicBool::new(false),
+            offer: Mutex::default(),
+            has_files: AtomicBool::new(false),
+            failed_relays: AtomicU32::new(0),
         }))
+    }
+
+    /// The member that sends it; `None` for this node.
+    pub(crate) fn holder(&self) -> Option<NodeId> {
+        self.0.holder
+    }
+
+    /// Whether to ask the other members for a snapshot that they have begun. This is true once, before the export.
+    pub(crate) fn should_find_offer(&self) -> bool {
+        self.0.holder.is_none() && !self.0.has_asked.swap(true, Ordering::Relaxed)
+    }
+
+    /// Proposes a replacement for the next attempt.
+    pub(crate) fn set_offer(&self, offer: Offer) {
+        *self.0.offer.lock() = Some(offer);
+    }
+
+    pub(super) fn take_offer(&self) -> Option<Offer> {
+        self.0.offer.lock().take()
+    }
+
+    pub(super) fn can_be_relayed(&self) -> bool {
+        self.0.has_files.load(Ordering::Relaxed)
+            && self.0.failed_relays.load(Ordering::Relaxed) < FAILED_RELAYS_MAX
+    }
+
+    pub(crate) fn record_failed_relay(&self) {
+        self.0.failed_relays.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(super) fn downgrade(&self) -> Weak<Source> {
@@ -130,6 +192,7 @@ impl SnapshotData {
             let step = step.map_err(|panic| Error::decode("snapshot", panic))?;
             match step.inspect_err(|error| self.0.corruption.record_cause(error))? {
                 Step::Written(bytes) => {
+                    self.0.has_files.fetch_or(bytes > 0, Ordering::Relaxed);
                     on_written(bytes);
                     throttle.consume(bytes).await;
                 }
@@ -159,16 +222,16 @@ impl Source {
     /// Writes the next file, or finishes the export.
     fn step(&self) -> Result<Step, Error> {
         let mut progress = self.progress.lock();
-        let (next, step) = match std::mem::replace(&mut *progress, ExportProgress::Poisoned) {
+        let (next, step) = match std::mem::replace(&mut *progress, ExportProgress::Impossible) {
             ExportProgress::Pending { state, view, path } => begin(state, view, path),
             ExportProgress::Running(export, dir) => write(export, dir),
             ExportProgress::Complete(files) => {
                 (ExportProgress::Complete(files.clone()), Ok(Step::Complete(files)))
             }
-            ExportProgress::Poisoned => {
+            ExportProgress::Impossible => {
                 self.invalid.store(true, Ordering::Relaxed);
                 let panicked = Error::decode("snapshot", "its files could not be written");
-                (ExportProgress::Poisoned, Err(panicked))
+                (ExportProgress::Impossible, Err(panicked))
             }
         };
         *progress = next;

@@ -25,7 +25,7 @@ use crate::blocking::blocking_in_bulk;
 use crate::codec;
 use crate::consensus::{SnapshotMeta, TypeConfig, Vote};
 use crate::error::Error;
-use crate::snapshot::{SnapshotData, SnapshotFiles, encode_manifest, progress_timeout};
+use crate::snapshot::{GroupSnapshot, SnapshotData, SnapshotFiles, encode_manifest, progress_timeout};
 use crate::throttle::ByteThrottle;
 
 /// Chunks buffered between the disk and the connection.
@@ -48,6 +48,17 @@ pub(crate) enum SendError {
         /// The receiver's reason.
         reason: String,
     },
+    /// The next attempt continues an earlier leader's snapshot instead.
+    #[error("{0} has begun a snapshot, which is resumed")]
+    Replaced(NodeId),
+    /// That leader could not send it.
+    #[error("{holder} did not send its snapshot: {reason}")]
+    Relay {
+        /// The earlier leader.
+        holder: NodeId,
+        /// Its reason.
+        reason: String,
+    },
     /// The transfer made no progress.
     #[error("the snapshot transfer made no progress for {0:?}")]
     Stalled(Duration),
@@ -57,13 +68,13 @@ pub(crate) enum SendError {
 }
 
 /// One attempt to send a snapshot.
-struct Attempt<'a> {
-    to: NodeId,
+pub(super) struct Attempt<'a> {
+    pub(super) to: NodeId,
     data: &'a SnapshotData,
     /// The last entry in the snapshot.
     index: u64,
     /// Bytes exported plus bytes that the receiver has been sent.
-    work: AtomicU64,
+    work: &'a AtomicU64,
 }
 
 impl Attempt<'_> {
@@ -71,7 +82,7 @@ impl Attempt<'_> {
         self.set_work(self.work.load(Ordering::Relaxed) + bytes);
     }
 
-    fn set_work(&self, work: u64) {
+    pub(super) fn set_work(&self, work: u64) {
         self.work.store(work, Ordering::Relaxed);
         self.data.recoveries().advance(self.to, work, Instant::now());
     }
@@ -105,28 +116,54 @@ impl Transport {
         vote: Vote,
         snapshot: SnapshotOf<TypeConfig, SnapshotData>,
     ) -> Result<Vote, SendError> {
-        let _permit = self
-            .snapshot_sends
-            .acquire()
-            .await
-            .expect("the semaphore is never closed");
-        let meta = snapshot.meta;
-        let data = snapshot.snapshot;
+        let snapshot = GroupSnapshot {
+            meta: snapshot.meta,
+            data: snapshot.snapshot,
+        };
+        self.send(to, group, vote, &snapshot, &AtomicU64::new(0)).await
+    }
+
+    /// Like [`Self::send_snapshot`], and keeps the bytes exported and sent in `work`.
+    pub(crate) async fn send(
+        &self,
+        to: NodeId,
+        group: GroupId,
+        vote: Vote,
+        GroupSnapshot { meta, data }: &GroupSnapshot,
+        work: &AtomicU64,
+    ) -> Result<Vote, SendError> {
+        // An adopted snapshot takes a permit of its holder, which may be waiting for this node's.
+        let _permit = match data.holder() {
+            Some(_) => None,
+            None => Some(
+                self.snapshot_sends
+                    .acquire()
+                    .await
+                    .expect("the semaphore is never closed"),
+            ),
+        };
         let sending = self.retry_cache.begin_transfer(group, data.clone());
         let attempt = Attempt {
             to,
-            data: &data,
+            data,
             index: meta.last_log_id.map_or(0, |last| last.index),
-            work: AtomicU64::new(0),
+            work,
         };
         let vote = tokio::select! {
             biased;
-            error = attempt.supervise(self.config.snapshot_timeout) => return Err(error),
-            vote = self.export_and_transfer(&attempt, group, vote, &meta) => vote?,
+            error = attempt.supervise(self.config.snapshot_timeout) => Err(error),
+            vote = self.export_and_transfer(&attempt, group, vote, meta) => vote,
         };
+        if vote.is_err() && data.holder().is_some() {
+            // The next attempt asks again whether the holder has it.
+            data.invalidate();
+        }
+        let vote = vote?;
         data.recoveries().installed(to, Instant::now());
         sending.complete();
-        self.metrics.snapshots_sent.inc();
+        if data.holder().is_none() {
+            self.metrics.snapshots_sent.inc();
+        }
         Ok(codec::vote_from(vote))
     }
 
@@ -140,9 +177,19 @@ impl Transport {
         let to = attempt.to;
         let data = attempt.data;
         self.probe(to, group).await?;
+        if data.should_find_offer()
+            && let Some(offer) = self.find_offer(group, to, meta).await
+        {
+            let holder = offer.holder;
+            data.set_offer(offer);
+            return Err(SendError::Replaced(holder));
+        }
         let timeout = self.config.snapshot_timeout;
         data.recoveries()
             .begin(to, attempt.index, timeout, Instant::now());
+        if let Some(holder) = data.holder() {
+            return self.relay(attempt, holder, group, vote, meta).await;
+        }
         let rate = self.config.snapshot_bytes_per_second;
         let files = data
             .files(rate, self.config.bulk.as_ref(), |bytes| attempt.add_work(bytes))

@@ -180,6 +180,85 @@ async fn interrupted_transfer_resumes() {
     assert_eq!(learner.read("meanwhile").await, Some(1));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transfer_resumes_under_the_next_leader() {
+    let (cluster, first, before) = transfer_under_way().await;
+    let next = &cluster.nodes[(first + 1) % 3];
+    let learner = &cluster.nodes[3];
+    let handover = cluster.nodes[first]
+        .host()
+        .transfer_leader(GROUP, next.peer.node, deadline());
+    handover.await.unwrap();
+    next.put("afterwards", 2).await;
+    eventually("the snapshot", || learner.status().snapshot_index).await;
+    let resumed = learner.count("covey_raft_snapshot_resumed_bytes_total");
+    assert!(
+        resumed >= before,
+        "{resumed} of at least {before} bytes were kept"
+    );
+    assert_eq!(next.count("covey_raft_snapshot_sent_bytes_total"), 0);
+    assert_eq!(learner.read("k0").await, Some(0));
+    assert_eq!(learner.read("meanwhile").await, Some(1));
+    assert_eq!(learner.read("afterwards").await, Some(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_leader_sends_its_own_snapshot_if_the_holder_stops() {
+    let (mut cluster, first, _) = transfer_under_way().await;
+    let next = (first + 1) % 3;
+    let successor = cluster.nodes[next].peer.node;
+    let handover = cluster.nodes[first]
+        .host()
+        .transfer_leader(GROUP, successor, deadline());
+    handover.await.unwrap();
+    let resumed = || cluster.nodes[3].count("covey_raft_snapshot_resumed_bytes_total");
+    eventually("the resumed transfer", || (resumed() > 0).then_some(())).await;
+    cluster.nodes[first].stop().await;
+    let learner = &cluster.nodes[3];
+    eventually("the snapshot", || learner.status().snapshot_index).await;
+    assert_eq!(learner.read("meanwhile").await, Some(1));
+    assert!(cluster.nodes[next].count("covey_raft_snapshot_sent_bytes_total") > 0);
+}
+
+/// Three voters, the position of their leader, and the bytes that a fourth node has received of a slow snapshot.
+async fn transfer_under_way() -> (Cluster, usize, u64) {
+    let slow = HostConfig {
+        snapshot_bytes_per_second: 2_000,
+        snapshot_chunk_bytes: 200,
+        ..config()
+    };
+    let cluster = Cluster::start(4, slow).await;
+    let voters: Vec<Peer> = cluster.nodes[..3].iter().map(|it| it.peer.clone()).collect();
+    for node in &cluster.nodes[1..] {
+        node.host().open_group(GROUP).await.unwrap();
+    }
+    cluster.nodes[0]
+        .host()
+        .bootstrap_group(GROUP, voters)
+        .await
+        .unwrap();
+    let first = cluster.leader().await;
+    write_many(&cluster, first).await;
+    let leader = &cluster.nodes[first];
+    let learner = &cluster.nodes[3];
+    for node in &cluster.nodes[..3] {
+        eventually("the purge of a voter's log", || {
+            (node.first_log_index() > 1).then_some(())
+        })
+        .await;
+    }
+    leader
+        .host()
+        .add_learner(GROUP, learner.peer.clone(), deadline())
+        .await
+        .unwrap();
+    let received = || learner.count("covey_raft_snapshot_received_bytes_total");
+    let before = eventually("some chunks", || Some(received()).filter(|bytes| *bytes >= 400)).await;
+    assert_eq!(learner.status().snapshot_index, None, "the transfer is under way");
+    leader.put("meanwhile", 1).await;
+    (cluster, first, before)
+}
+
 /// Writes until the leader's snapshot covers nearly everything, so that its log can be purged.
 pub(crate) async fn write_many(cluster: &Cluster, leader: usize) {
     let host = cluster.nodes[leader].host();
