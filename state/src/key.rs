@@ -222,6 +222,8 @@ pub enum Key {
     Derivation(ViewId, ViewId),
     /// A log entry that was skipped, by its index. See [`crate::topology::skip`].
     Skipped(u64),
+    /// Data: an unfinished erasure, by its ID. See [`crate::governance::erasure::job`].
+    Erasure(String),
 }
 
 impl Key {
@@ -250,7 +252,7 @@ impl Key {
             | Self::Project(_) | Self::Share(_) | Self::DeletedProject(_) | Self::Usage(_)
             | Self::Omissions(_) | Self::LastNumber(_) | Self::DeletedVersions(_) | Self::ProtectedAlias(..)
             | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
-            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) => Table::Records,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) | Self::Erasure(_) => Table::Records,
             Self::Latest(..) => Table::Latest,
             Self::History(..) | Self::Replaced(..) | Self::Event(..) | Self::Replacement(..) => {
                 Table::History
@@ -319,7 +321,7 @@ impl Key {
             | Self::DeletedView(_) | Self::Backfill(_) | Self::Omissions(_)
             | Self::SuppressionList | Self::Suppression(_)
             | Self::Outbox(..) | Self::CatalogFloor(_) | Self::Derivation(..)
-            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) => None,
+            | Self::LetterCounts(_) | Self::Receipt(..) | Self::Columnar(_) | Self::Skipped(_) | Self::Erasure(_) => None,
         }
     }
 

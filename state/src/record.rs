@@ -15,6 +15,7 @@ use crate::catalog::backfill::BackfillCursor;
 use crate::catalog::revision::ServiceRevision;
 use crate::catalog::{Entity, FeatureService, InstalledView};
 use crate::governance::audit::{AuditBounds, AuditRecord, SealedRecord};
+use crate::governance::erasure::job::ErasureJob;
 use crate::governance::lineage::Provenance;
 use crate::id::Timestamp;
 use crate::jobs::dataset::DatasetManifest;
@@ -307,6 +308,9 @@ pub enum Record {
     /// See [`crate::Key::Skipped`].
     #[n(178)]
     Skipped(#[n(0)] Box<SkippedEntry>),
+    /// See [`crate::Key::Erasure`].
+    #[n(179)]
+    Erasure(#[n(0)] Box<ErasureJob>),
 }
 
 /// A record's kind does not match its key: the map is corrupt.
@@ -425,6 +429,7 @@ kinds! {
     Share(Share);
     Derivation(DerivationCursor);
     Skipped(SkippedEntry);
+    Erasure(ErasureJob);
     SuppressionList(SuppressionList);
 }
 

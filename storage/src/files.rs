@@ -20,6 +20,12 @@ pub(crate) fn enable_incremental_sync(options: &mut rocksdb::Options) {
     options.set_bytes_per_sync(BYTES_PER_SYNC);
 }
 
+/// Bounds RocksDB's own log, which grows with every flush and compaction.
+pub(crate) fn limit_info_log(options: &mut rocksdb::Options) {
+    options.set_max_log_file_size(1 << 20);
+    options.set_keep_log_file_num(4);
+}
+
 /// Compresses tables from the first compaction onward. Data in the newest tables is soon deleted or rewritten.
 pub(crate) fn compress_after_level0(options: &mut rocksdb::Options) {
     use rocksdb::DBCompressionType::{Lz4, None};

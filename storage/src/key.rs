@@ -26,7 +26,7 @@ pub(crate) fn last_time(stored: &[u8]) -> Option<Timestamp> {
 }
 
 /// Tags for the variants of [`covey_state::Key`] and its field types.
-mod tag {
+pub(crate) mod tag {
     pub(super) const CLOCK: u8 = 0;
     pub(super) const REQUEST: u8 = 1;
     pub(super) const REQUEST_AGE: u8 = 2;
@@ -55,9 +55,9 @@ mod tag {
     pub(super) const DRIFT_REPORT: u8 = 25;
     pub(super) const ALERT: u8 = 26;
     pub(super) const PREDICTION: u8 = 27;
-    pub(super) const OUTCOME: u8 = 28;
+    pub(crate) const OUTCOME: u8 = 28;
     pub(super) const PIPELINE_RUN: u8 = 29;
-    pub(super) const LATEST: u8 = 30;
+    pub(crate) const LATEST: u8 = 30;
     pub(super) const HISTORY: u8 = 31;
     pub(super) const TILE: u8 = 32;
     pub(super) const DRIFT_BOOK: u8 = 33;
@@ -66,12 +66,12 @@ mod tag {
     pub(super) const OPEN_JOB: u8 = 36;
     pub(super) const OPEN_RUN: u8 = 37;
     pub(super) const PLAIN: u8 = 38;
-    pub(super) const RESPONSE: u8 = 39;
+    pub(crate) const RESPONSE: u8 = 39;
     pub(super) const DUE: u8 = 40;
-    pub(super) const REPLACED: u8 = 50;
+    pub(crate) const REPLACED: u8 = 50;
     pub(super) const EVENT: u8 = 51;
     pub(super) const REPLACEMENT: u8 = 52;
-    pub(super) const SERVED: u8 = 41;
+    pub(crate) const SERVED: u8 = 41;
     pub(super) const EARLY_LABEL: u8 = 42;
     pub(super) const ROLE: u8 = 43;
     pub(super) const ROLE_BINDING: u8 = 44;
@@ -109,7 +109,7 @@ mod tag {
     pub(super) const SHARD: u8 = 130;
     pub(super) const SLOT_TABLE: u8 = 131;
     pub(super) const SUPPRESSION_LIST: u8 = 132;
-    pub(super) const SUPPRESSION: u8 = 133;
+    pub(crate) const SUPPRESSION: u8 = 133;
     pub(super) const PROJECT: u8 = 134;
     pub(super) const SHARE: u8 = 135;
     pub(super) const DELETED_PROJECT: u8 = 136;
@@ -120,6 +120,7 @@ mod tag {
     pub(super) const CATALOG_FLOOR: u8 = 141;
     pub(super) const DERIVATION: u8 = 142;
     pub(super) const SKIPPED: u8 = 143;
+    pub(super) const ERASURE: u8 = 144;
 
     pub(super) const REQUEST_UNIQUE: u8 = 0;
     pub(super) const REQUEST_PRODUCER: u8 = 1;
@@ -249,6 +250,7 @@ mod tests {
             Key::CatalogFloor(covey_state::ViewId::new(3)),
             Key::Derivation(covey_state::ViewId::new(4), covey_state::ViewId::new(3)),
             Key::Skipped(17),
+            Key::Erasure(text("e1")),
         ];
         assert!(sorted.is_sorted_by(|one, two| one < two));
         let stored = sorted.each_ref().map(|key| encode(Vec::new(), key));

@@ -49,7 +49,7 @@ pub use raftdb::{
     Backlog, Committer, GroupLog, LogBounds, LogEntry, RaftDb, RaftDbConfig, UnsyncedBatch, WriteCallback,
 };
 pub use statedb::{
-    DerivedFiles, Export, GroupBatch, GroupState, GroupView, HotReader, Position, RangeChecksum,
-    RangeChecksums, RowChange, RowFeed, Session, SnapshotFile, SnapshotManifest, Split, StateDb,
-    StateDbConfig, StateSnapshot, StateUsage,
+    DerivedFiles, Export, GroupBatch, GroupState, GroupView, HotReader, IndexProgress, Position,
+    RangeChecksum, RangeChecksums, RowChange, RowFeed, Session, SnapshotFile, SnapshotManifest, Split,
+    StateDb, StateDbConfig, StateSnapshot, StateUsage,
 };

@@ -326,7 +326,7 @@ fn open_options(config: &RaftDbConfig) -> Options {
     // halves write amplification, and a range read still touches only one or two tables.
     options.set_level_zero_file_num_compaction_trigger(8);
     files::enable_incremental_sync(&mut options);
-    options.set_keep_log_file_num(4);
+    files::limit_info_log(&mut options);
     config.encryption.apply_to(&mut options);
     options
 }

@@ -33,6 +33,7 @@ mod session;
 mod snapshot;
 mod split;
 mod usage;
+mod value_index;
 mod view;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,7 @@ use owned_snapshot::OwnedSnapshot;
 use retention::RetentionFilter;
 use row_feed::RowFeeds;
 use scan_hints::ScanHints;
+use value_index::ValueIndexes;
 
 pub use batch::GroupBatch;
 pub use derived::DerivedFiles;
@@ -73,6 +75,7 @@ pub use row_feed::{RowChange, RowFeed};
 pub use session::Session;
 pub use snapshot::StateSnapshot;
 pub use usage::StateUsage;
+pub use value_index::IndexProgress;
 pub use view::GroupView;
 
 /// The limits of a state database.
@@ -130,6 +133,7 @@ struct Shared {
     /// For each group, its deleted bytes when the size of its dropped rows was estimated, and that size.
     dropped_bytes: Mutex<BTreeMap<GroupId, (u64, u64)>>,
     erased_keys: ErasedKeys,
+    value_indexes: ValueIndexes,
     /// The size of new files, for the tables that have grown.
     file_sizes: Mutex<BTreeMap<covey_state::key::Table, u64>>,
     hot: Arc<HotCache>,
@@ -268,6 +272,7 @@ impl Shared {
             dropped: Arc::clone(&expired.dropped),
             dropped_bytes: Mutex::default(),
             erased_keys: ErasedKeys::default(),
+            value_indexes: ValueIndexes::default(),
             file_sizes: Mutex::default(),
             expired,
             scan_hints: Mutex::default(),

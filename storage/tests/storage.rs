@@ -23,3 +23,4 @@ mod splits;
 mod statedb;
 mod torn_tail;
 mod usage;
+mod value_index;

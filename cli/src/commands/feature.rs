@@ -3,6 +3,7 @@
 mod dead_letters;
 mod entities;
 mod erase;
+mod erasures;
 mod get;
 mod grant;
 mod index;
@@ -148,6 +149,10 @@ pub enum Feature {
         erased and the locations that were not searched. Sources then skip their rows up to\n\
         the time of the erasure; later events are stored as usual.")]
     Erase(erase::Erase),
+    /// List the erasures that are running or were interrupted
+    #[command(after_help = "Examples:\n  covey feature erasures\n\n\
+        An interrupted erasure is resumed automatically, once all groups are available.")]
+    Erasures,
     /// Manage the suppression list, which keeps the rows of erased entities from returning
     #[command(
         subcommand,
@@ -197,6 +202,7 @@ impl Feature {
             Self::Push(push) => return push.run(&client, access.output).await,
             Self::Get(get) => return get.run(&client, access.output).await,
             Self::Erase(erase) => return erase.run(&client, access.output).await,
+            Self::Erasures => return erasures::list(&client, access.output).await,
             Self::Suppression(command) => return command.run(&client, access.output).await,
             Self::Nearest(nearest) => return nearest.run(&client, access.output).await,
             Self::Index(index) => return index.run(&client, access.output).await,

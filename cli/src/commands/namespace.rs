@@ -128,7 +128,7 @@ pub enum Namespace {
     },
     /// Split a namespace's Raft groups automatically by size or load. Replaces the earlier thresholds
     #[command(after_help = "Examples:\n  \
-        covey namespace auto-split default --size-mib 32768 --load 5000\n  \
+        covey namespace auto-split default --size-mib 16384 --load 5000\n  \
         covey namespace auto-split default --off")]
     AutoSplit {
         /// Name of the namespace

@@ -593,6 +593,15 @@ impl Features for FeaturesApi {
         self.erase(request.map(|it| it.entities), options).await
     }
 
+    async fn list_erasures(
+        &self,
+        request: Request<v1::ListErasuresRequest>,
+    ) -> Result<Response<v1::ListErasuresReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
+        let reply = erasure::list(&self.ctx, &Caller::of(&request), &visibility).await?;
+        Ok(Response::new(reply))
+    }
+
     async fn plan_erasure(
         &self,
         request: Request<v1::PlanErasureRequest>,

@@ -44,6 +44,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec};
+use covey_state::jobs::job::Job;
 use covey_state::{ClusterVersion, Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
 pub use grid_spine::grid_rows;
@@ -57,6 +58,10 @@ use tokio::time::Instant;
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.
 const STEP_DEADLINE: Duration = Duration::from_secs(120);
+
+/// The states of a version that an erasure has removed, after its build and during it.
+const ERASED: &str = "erased, because it held an entity that was erased";
+const WITHDRAWN: &str = "withdrawn, because entities were erased while it was built";
 
 /// Selects the columns to mask, because the caller may not read their PII.
 pub type MaskPredicate<'a> = &'a (dyn Fn(Owner<'_>, &str) -> bool + Send + Sync);
@@ -138,8 +143,25 @@ pub fn manifest<'a>(
     })
 }
 
+/// The manifest of a running training job's version. If that was erased after the submission, its file stays until the job ends.
+pub async fn of_training(ctx: &Context, caller: &Caller, job: &Job) -> Result<DatasetManifest, Failure> {
+    let name = &job.spec.dataset;
+    let version = job.spec.dataset_version;
+    let key = Key::Dataset(name.clone(), version);
+    let group = ctx.groups.group_of_name(name);
+    match ctx
+        .groups
+        .get(caller, group, key, Consistency::Linearizable)
+        .await?
+    {
+        Some(Record::Dataset(found)) if found.erased_at.is_some_and(|at| job.submitted_at < at) => Ok(*found),
+        Some(Record::Dataset(found)) => check_not_erased(*found),
+        _ => Err(Failure::not_found("dataset", format!("{name} version {version}"))),
+    }
+}
+
 /// Like [`manifest`], but follows the versions that erasures have derived from it.
-async fn newest_successor(
+pub async fn newest_successor(
     ctx: &Context,
     caller: &Caller,
     name: &str,
@@ -177,9 +199,14 @@ fn check_not_erased(manifest: DatasetManifest) -> Result<DatasetManifest, Failur
     Err(Failure::Rejected(Rejection::WrongState {
         kind: "dataset".to_owned(),
         name: format!("{} version {}", manifest.spec.name, manifest.version),
-        state: "erased, because it held an entity that was erased".to_owned(),
+        state: ERASED.to_owned(),
         hint: "build a new version with `covey dataset build`".to_owned(),
     }))
+}
+
+/// Whether a version or a build has failed because of an erasure, so that building it again helps.
+pub fn is_lost_to_erasure(failure: &Failure) -> bool {
+    matches!(failure, Failure::Rejected(Rejection::WrongState { state, .. }) if [ERASED, WITHDRAWN].contains(&state.as_str()))
 }
 
 /// The manifests of all versions of a training set, oldest first; those of all training sets if the name is empty.

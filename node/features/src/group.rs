@@ -53,7 +53,7 @@ pub use replicas::{run_queries, run_query};
 pub use spine::{SpinePage, SpineRow, SpineRows};
 pub use traces::{
     EventMatches, EventScan, FeatureValues, KeyLayout, KeyMatches, KeyScan, MissingValues, Search,
-    TraceMatches, ValueScan, key_text, key_to_string, logged_events, value_texts,
+    TraceMatches, ValueScan, key_text, key_to_string, logged_events, run_search, value_texts,
 };
 pub use vectors::{FeatureStatus, ViewRead, ViewValues};
 

@@ -8,6 +8,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::metrics::Maintenance;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::{GroupId, Position, Timestamp, ViewId};
@@ -48,7 +49,7 @@ pub async fn erase_lost_versions(
     catalog: &ControlState,
     stream: &InstalledView,
 ) -> Result<Vec<Position>, Failure> {
-    Ok(erased::erase_lost_versions(&NodeGroups::internal(ctx), catalog, stream).await?)
+    Ok(erased::erase_lost_versions(&for_erasure(ctx), catalog, stream).await?)
 }
 
 /// See [`erased::copies::plan`].
@@ -58,7 +59,7 @@ pub async fn plan_erasure(
     found: &Found,
     is_available: GroupFilter<'_>,
 ) -> Result<ViewErasure, Failure> {
-    Ok(erased::copies::plan(&NodeGroups::internal(ctx), views, found, is_available).await?)
+    Ok(erased::copies::plan(&for_erasure(ctx), views, found, is_available).await?)
 }
 
 /// See [`erased::copies::erase_outdated`].
@@ -68,12 +69,12 @@ pub async fn erase_outdated_copies(
     found: &Found,
     is_recovered: GroupFilter<'_>,
 ) -> Result<Vec<Position>, Failure> {
-    Ok(erased::copies::erase_outdated(&NodeGroups::internal(ctx), views, found, is_recovered).await?)
+    Ok(erased::copies::erase_outdated(&for_erasure(ctx), views, found, is_recovered).await?)
 }
 
 /// See [`backfill::return_copies`].
 pub async fn return_copies(ctx: &Context, stream: ViewId, ids: &BTreeSet<EntityKey>) -> Result<(), Failure> {
-    Ok(backfill::return_copies(&NodeGroups::internal(ctx), stream, ids).await?)
+    Ok(backfill::return_copies(&for_erasure(ctx), stream, ids).await?)
 }
 
 /// See [`erased::erase_tombstoned`].
@@ -84,7 +85,11 @@ pub async fn erase_tombstoned(
     group: GroupId,
     since: Timestamp,
 ) -> Result<(), Failure> {
-    Ok(erased::erase_tombstoned(&NodeGroups::internal(ctx), catalog, view, group, since).await?)
+    Ok(erased::erase_tombstoned(&for_erasure(ctx), catalog, view, group, since).await?)
+}
+
+fn for_erasure(ctx: &Context) -> NodeGroups {
+    NodeGroups::for_maintenance(ctx, Maintenance::Erasure)
 }
 
 /// See [`Written::derive`]. Only the deadline is the caller's, because derived rows are neither audited nor charged to it.
@@ -116,7 +121,8 @@ pub fn run_backfill(ctx: Context) -> BoxFuture<'static, ()> {
     let backfill = Backfill::new(usize::try_from(bytes_max).unwrap_or(usize::MAX));
     task.run((ctx, backfill), |(ctx, backfill)| {
         Box::pin(async {
-            let result = backfill.take_turns(&NodeGroups::internal(ctx)).await;
+            let groups = NodeGroups::for_maintenance(ctx, Maintenance::StreamBackfill);
+            let result = backfill.take_turns(&groups).await;
             *ctx.fills.lock() = backfill.progress();
             Ok(result?)
         })
@@ -127,7 +133,10 @@ pub fn run_backfill(ctx: Context) -> BoxFuture<'static, ()> {
 pub fn run_expiry(ctx: Context) -> BoxFuture<'static, ()> {
     let task = ctx.periodic("stream expiry", expiry::INTERVAL);
     task.run((ctx, Expiry::default()), |(ctx, expiry)| {
-        Box::pin(async { Ok(expiry.pass(&NodeGroups::internal(ctx), ctx.clock.now()).await?) })
+        Box::pin(async {
+            let groups = NodeGroups::for_maintenance(ctx, Maintenance::Expiry);
+            Ok(expiry.pass(&groups, ctx.clock.now()).await?)
+        })
     })
 }
 

@@ -14,9 +14,15 @@ use covey_state::rows::suppression::events::is_tombstone;
 use covey_state::rows::suppression::{
     FIRST_ENTRY, ListFile, SUPPRESSION_BATCH_MAX, Suppression, SuppressionCommand, SuppressionList,
 };
+use covey_state::time_span::{DAY, MINUTE};
 use covey_state::{ClusterFeature, Command, Digest, GroupId, Key, Record, Timestamp};
 use futures::future::try_join_all;
-use tokio::sync::OnceCell;
+use tokio::sync::Mutex;
+
+use crate::group::{Search, TraceMatches, run_search};
+
+/// A copy that is further behind than this is updated from the whole list, because the index is searched by minute.
+const INDEXED_CHANGES_MICROS: i64 = 7 * DAY;
 
 /// A group's list without its entries; `None` if it has none.
 pub async fn header(
@@ -65,7 +71,7 @@ pub async fn replicate(ctx: &Context, caller: &Caller, roots: Vec<GroupId>) -> R
     let Some(SuppressionList { revision, .. }) = header(ctx, caller, GroupId::CONTROL).await? else {
         return Ok(());
     };
-    let loaded = OnceCell::new();
+    let loaded = Mutex::default();
     let mut updates = Vec::with_capacity(roots.len());
     for root in roots {
         updates.push(update_family(ctx, caller, root, revision, &loaded));
@@ -73,12 +79,13 @@ pub async fn replicate(ctx: &Context, caller: &Caller, roots: Vec<GroupId>) -> R
     try_join_all(updates).await.map(drop)
 }
 
+/// `loaded` has the changes since each revision that a group was found at. Usually all groups are at the same.
 async fn update_family(
     ctx: &Context,
     caller: &Caller,
     root: GroupId,
     revision: Timestamp,
-    loaded: &OnceCell<ListFile>,
+    loaded: &Mutex<BTreeMap<Timestamp, ListFile>>,
 ) -> Result<(), Failure> {
     let mut walk = GroupWalk::new(root);
     while let Some(group) = walk.current() {
@@ -88,8 +95,16 @@ async fn update_family(
             header(ctx, caller, group).await?.unwrap_or_default().revision
         };
         if known < revision {
-            let all = loaded.get_or_try_init(|| list(ctx, caller)).await?;
-            for update in updates(all, known, revision) {
+            let mut loaded = loaded.lock().await;
+            let updates = match loaded.range(..=known).next() {
+                Some((_, changes)) => updates(changes, known, revision),
+                None => {
+                    let changes = changes_since(ctx, caller, known).await?;
+                    updates(loaded.entry(known).or_insert(changes), known, revision)
+                }
+            };
+            drop(loaded);
+            for update in updates {
                 let command = Command::Suppress(update);
                 ctx.groups.propose_unique(caller, group, command).await?;
             }
@@ -97,6 +112,44 @@ async fn update_family(
         walk.advance(&ctx.groups, caller).await?;
     }
     Ok(())
+}
+
+/// A part of the list that has all entries whose revision is after `known`.
+async fn changes_since(ctx: &Context, caller: &Caller, known: Timestamp) -> Result<ListFile, Failure> {
+    let has_index = ctx
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::TargetedErasure);
+    let before = header(ctx, caller, GroupId::CONTROL).await?.unwrap_or_default();
+    if !has_index || known.plus_micros(INDEXED_CHANGES_MICROS) < before.revision {
+        return list(ctx, caller).await;
+    }
+    let mut entries = BTreeMap::new();
+    let mut page = Some(Digest::new([0; 32]));
+    while let Some(from) = page {
+        let search = Search::SuppressionChanges {
+            after: known,
+            until: before.revision,
+            from,
+        };
+        let reply = run_search(ctx, caller, GroupId::CONTROL, search).await?;
+        let TraceMatches::SuppressionChanges { found, next } = reply else {
+            return Err(Failure::internal(
+                "reading the suppression list",
+                "unexpected response type",
+            ));
+        };
+        entries.extend(found);
+        page = next;
+    }
+    let after = header(ctx, caller, GroupId::CONTROL).await?.unwrap_or_default();
+    // An entry that has changed again meanwhile may be listed under a minute that was not searched.
+    if after.revision.floor_to(MINUTE) != before.revision.floor_to(MINUTE) {
+        return list(ctx, caller).await;
+    }
+    let keys = after.keys;
+    Ok(ListFile { keys, entries })
 }
 
 /// The commands that take a copy from revision `known` to `revision`. The oldest changes come first, so an interrupted update

@@ -13,6 +13,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::{Failure, chain};
+use covey_runtime::metrics::Maintenance;
 use covey_state::catalog::Phase;
 use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::machine::clock::Deleted;
@@ -116,11 +117,16 @@ async fn reclaim_state(context: &Context, group: GroupId) -> Result<(), Failure>
         )
         .into());
     }
-    context
+    let bytes = context
         .groups
         .host()
         .reclaim_state(group, Instant::now() + STEP_TIMEOUT)
         .await?;
+    context
+        .metrics
+        .maintenance
+        .of(Maintenance::Reclaim)
+        .add_rewritten(bytes);
     tracing::info!(%group, "reclaimed the disk space of deleted data");
     Ok(())
 }

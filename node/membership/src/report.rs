@@ -271,15 +271,18 @@ pub fn local_report(context: &Context) -> node_v1::ReportReply {
     }
 }
 
-/// The progress of the views that are being filled from their streams, by ID. Empty if the control group's leader does not respond.
+/// The progress of the views that are being filled from their streams, by ID. It is the sum over the nodes that respond.
 pub async fn fills(context: &Context, caller: &Caller) -> BTreeMap<u64, v1::Fill> {
-    match context.groups.leader(GroupId::CONTROL) {
-        Some(leader) if leader != context.groups.node() => {
-            let report = fetch_report(context, caller, leader, REPORT_TIMEOUT).await;
-            report.into_iter().flat_map(|(_, report)| report.fills).collect()
-        }
-        Some(_) | None => local_fills(context),
+    let catalog = context.control.current();
+    let reports = Reports::gather(context, caller, &catalog, REPORT_TIMEOUT).await;
+    let mut fills = BTreeMap::<u64, v1::Fill>::new();
+    for (view, fill) in reports.by_node.into_values().flat_map(|report| report.fills) {
+        let total = fills.entry(view).or_default();
+        total.events_done += fill.events_done;
+        total.events_found += fill.events_found;
+        total.has_more |= fill.has_more;
     }
+    fills
 }
 
 fn local_fills(context: &Context) -> BTreeMap<u64, v1::Fill> {

@@ -12,6 +12,7 @@ mod quorum;
 mod settings;
 mod streams;
 
+use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ struct Group {
     members: (usize, Option<usize>),
     /// Nodes whose replica is corrupt or stopped.
     broken: Vec<String>,
+    /// The size of its largest replica on disk.
+    bytes: u64,
 }
 
 /// The source of the artifact counts.
@@ -166,6 +169,11 @@ impl Facts {
     fn from_reports(catalog: &ControlState, reports: &Reports, now: Timestamp, causes: TaskCauses) -> Self {
         let leaders = reports.leaders();
         let is_broken = |replica: &Replica| !(replica.damaged.is_empty() && replica.fault.is_empty());
+        let mut sizes = BTreeMap::<u64, u64>::new();
+        for (_, replica) in reports.replicas().filter(|(_, it)| !it.has_leftovers) {
+            let largest = sizes.entry(replica.group).or_default();
+            *largest = replica.bytes.max(*largest);
+        }
         let groups = catalog.placements.iter().map(|(id, placement)| {
             let leader = leaders.get(id);
             let broken = reports
@@ -178,6 +186,7 @@ impl Facts {
                     leader.map(|leader| leader.caught_up.len()),
                 ),
                 broken: broken.map(|(node, _)| node.to_string()).collect(),
+                bytes: sizes.get(&id.get()).copied().unwrap_or(0),
             }
         });
         let present = catalog

@@ -8,17 +8,21 @@
 //! old values from its Raft logs, state files and artifact chunks. A model that was trained on the card is only reported, because
 //! versions are immutable.
 //!
+//! If the request is interrupted, another node [resumes](job) it.
+//!
 //! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
 //! since; anything that may still hold the entities' data is reported.
 
 mod batches;
 mod builds;
+mod concurrency;
 mod contents;
 mod copies;
 mod datasets;
 mod event_log;
 mod examples;
 mod exports;
+mod job;
 mod jobs;
 mod lineage;
 mod lookups;
@@ -29,6 +33,7 @@ mod qualifier;
 mod records;
 mod related;
 mod report;
+mod resumption;
 mod rewrite;
 mod skipped;
 mod streams;
@@ -46,22 +51,29 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
+use covey_runtime::metrics::Maintenance;
 use covey_runtime::rows::TableRows;
 use covey_state::access::{Action, Object, ObjectKind};
+use covey_state::governance::audit::recordable;
+use covey_state::governance::erasure::job::ErasureJob;
 use covey_state::rows::suppression::SuppressionLevel;
-use covey_state::{ClusterFeature, ClusterVersion, Rejection};
+use covey_state::{ClusterFeature, ClusterVersion, GroupId, Rejection};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
+use uuid::Uuid;
 
 use builds::Builds;
 use copies::Copies;
 use datasets::DatasetFindings;
 use event_log::ErasedEvents;
+use job::{Job, Step};
 use lineage::Lineage;
 use report::Report;
 use target::Target;
 
+pub use job::list;
 pub use purge::{purge_local, run_purger};
+pub use resumption::run_resumer;
 
 /// How long a group that seems to have no quorum gets to respond, before an erasure continues without it.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -108,6 +120,19 @@ struct Run<'a> {
     copies: Copies,
     /// Whether all these events have left their streams.
     has_erased_events: bool,
+    /// What makes it resumable.
+    job: Option<&'a Job>,
+}
+
+/// Where an erasure comes from.
+enum Request<'a> {
+    /// A client, for one project or for all.
+    New {
+        entities: &'a TableRows,
+        project: Option<&'a str>,
+    },
+    /// The record of an interrupted erasure, which is in this group.
+    Resumed(GroupId, Box<ErasureJob>),
 }
 
 /// Erases the entities that have these join keys, one in each row: those of the caller's project, or of all if the request covers
@@ -125,7 +150,10 @@ pub fn erase<'a>(
         let catalog = ctx.groups.sync_catalog(caller).await?;
         check_cluster(catalog.version(), options)?;
         let lost = recovery::lost_groups(ctx, PROBE_TIMEOUT.min(caller.remaining() / 4)).await;
-        let caller = &caller.clone().skipping(lost);
+        let caller = &caller
+            .clone()
+            .skipping(lost)
+            .for_maintenance(Maintenance::Erasure);
         let target = Target::resolve(&catalog, entities, project)
             .map_err(|failure| ctx.control.adjust_not_found(failure))?;
         qualifier::check_unambiguous(&catalog, &target)?;
@@ -135,14 +163,56 @@ pub fn erase<'a>(
             ..Run::new(ctx, caller, &catalog, &target).await?
         };
         if options.dry_run || !run.is_v3() {
-            return erase_everywhere(run).await;
+            return erase_once(run).await;
         }
-        let hashes = suppression::record(ctx, caller, &catalog, &target, SuppressionLevel::Sources).await?;
-        let reply = erase_everywhere(run).await?;
-        check_covered(caller)?;
-        suppression::complete(ctx, caller, &catalog, &hashes).await?;
-        Ok(reply)
+        erase_resumably(run, Request::New { entities, project }).await
     })
+}
+
+/// Adds the entities to the suppression list, and erases them as a job.
+async fn erase_resumably(run: Run<'_>, request: Request<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
+    let Run {
+        ctx,
+        caller,
+        catalog,
+        target,
+        ..
+    } = run;
+    let hashes = suppression::record(ctx, caller, catalog, target, SuppressionLevel::Sources).await?;
+    let job = match request {
+        Request::Resumed(group, record) => Job::new(*record, Some(group)),
+        Request::New { entities, project } => {
+            let record = ErasureJob {
+                id: Uuid::new_v4().simple().to_string(),
+                project: project.map(str::to_owned),
+                names: entities.names().to_vec(),
+                keys: target.given.clone(),
+                hashes: hashes.clone(),
+                rewrite_datasets: run.options.rewrite_datasets,
+                defer_purge: run.options.defer_purge,
+                requested_by: recordable(&caller.by),
+                started_at: ctx.clock.now(),
+                progress: job::progress(ctx, Step::Search),
+            };
+            Job::new(record, None)
+        }
+    };
+    let mut run = Run {
+        job: run.is_targeted().then_some(&job),
+        ..run
+    };
+    let mut report = Report::default();
+    tokio::select! {
+        erased = erase_everywhere(&mut run, &mut report) => erased?,
+        () = job.keep_alive(ctx) => return Ok(v1::EraseEntitiesReply::default()),
+    }
+    let is_covered = check_covered(caller);
+    if is_covered.is_ok() {
+        suppression::complete(ctx, caller, catalog, &hashes).await?;
+        job.finish(&run, &mut report).await?;
+    }
+    let reply = purge_and_reply(&run, report).await;
+    is_covered.map(|()| reply)
 }
 
 /// Fails if the erasure has left out groups. Its entries then stay pending.
@@ -205,22 +275,30 @@ async fn erase_listed(
         is_repetition: true,
         ..Run::new(ctx, caller, &catalog, &target).await?
     };
-    erase_everywhere(run).await
+    erase_once(run).await
 }
 
-async fn erase_everywhere(mut run: Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
+/// Runs an erasure that the suppression list has already, or cannot have.
+async fn erase_once(mut run: Run<'_>) -> Result<v1::EraseEntitiesReply, Failure> {
     let mut report = Report::default();
-    related::report(&run, &mut report).await?;
-    run.events = event_log::find(&run).await?;
-    run.copies = Copies::find(&run).await?;
-    let sets = erase_data(&mut run, &mut report).await?;
-    let run = &run;
-    let batches = batches::erase(run, &sets, &mut report).await?;
-    exports::report(run, &sets, &batches, &mut report).await?;
+    erase_everywhere(&mut run, &mut report).await?;
+    Ok(purge_and_reply(&run, report).await)
+}
+
+async fn erase_everywhere(run: &mut Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    related::report(run, report).await?;
+    run.events = event_log::find(run).await?;
+    run.copies = Copies::find(run).await?;
+    let sets = erase_data(run, report).await?;
+    let run = &*run;
+    run.set_step(Step::BatchResults);
+    let batches = batches::erase(run, &sets, report).await?;
+    exports::report(run, &sets, &batches, report).await?;
     // Likewise listed before the models.
-    jobs::report_others(run, &sets, &mut report).await?;
-    models::report(run, &sets, &mut report).await?;
-    unsearched::report(run, &mut report).await?;
+    jobs::report_others(run, &sets, report).await?;
+    models::report(run, &sets, report).await?;
+    run.copies.report_computed(run, report);
+    unsearched::report(run, report).await?;
     if run.target.is_exclusive() {
         let what = "columns that are only named like the join keys, because the request names one entity";
         report.unsearched.add_general(what.to_owned());
@@ -230,14 +308,18 @@ async fn erase_everywhere(mut run: Run<'_>) -> Result<v1::EraseEntitiesReply, Fa
             .unsearched
             .add_general(format!("group {group}, which has no quorum"));
     }
+    Ok(())
+}
+
+async fn purge_and_reply(run: &Run<'_>, report: Report) -> v1::EraseEntitiesReply {
     let nodes = if run.options.dry_run {
         Vec::new()
     } else if run.options.defer_purge {
         purge::deferred(run.ctx)
     } else {
-        purge::purge_cluster(run.ctx, &run.node_caller(), report.positions()).await
+        purge::purge_cluster(run.ctx, &run.node_caller(), &report.positions()).await
     };
-    Ok(report.into_reply(nodes))
+    report.into_reply(nodes)
 }
 
 /// Erases the events, rows, predictions and training sets.
@@ -249,25 +331,32 @@ async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFin
     let has_copies = !run.copies.is_empty() && !run.options.dry_run;
     if has_copies {
         // A repeated erasure finds the copies only while the streams have the events.
+        run.set_step(Step::Predictions);
         covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
         predictions::erase_copies(run, report).await?;
+        records::erase_receipt_copies(run, report).await?;
         if !own_streams.is_empty() {
             builds.filter(run, report).await?;
             datasets::erase(run, &mut sets, report).await?;
         }
     }
+    run.set_step(Step::Events);
     streams::erase(run, own_streams, &lost, report).await?;
+    run.set_step(Step::Rows);
     // Erase rows first, so that no later prediction or training set uses them.
     records::erase_rows(run, report).await?;
     skipped::erase(run, report).await?;
+    run.set_step(Step::Predictions);
     // Nodes buffer their newest predictions for a few seconds.
     covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
     let deployments = predictions::erase(run, report).await?;
     records::erase_receipts(run, report).await?;
+    run.set_step(Step::TrainingSets);
     builds.filter(run, report).await?;
     datasets::erase(run, &mut sets, report).await?;
     event_log::report_datasets(run, &deployments, &sets, report).await?;
     if !other_streams.is_empty() {
+        run.set_step(Step::Events);
         // The search of a training set reads the events of its spine.
         streams::erase(run, other_streams, &lost, report).await?;
         if !run.options.dry_run {
@@ -281,6 +370,7 @@ async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFin
     }
     // Until now, windows could copy the values again.
     predictions::erase_copies(run, report).await?;
+    records::erase_receipt_copies(run, report).await?;
     Ok(sets)
 }
 
@@ -321,7 +411,14 @@ impl<'a> Run<'a> {
             events: Vec::new(),
             copies: Copies::default(),
             has_erased_events: false,
+            job: None,
         })
+    }
+
+    fn set_step(&self, step: Step) {
+        if let Some(job) = self.job {
+            job.set_step(step);
+        }
     }
 
     /// The caller for a step on every node. It skips no group, because garbage collection must know all references, so it gives

@@ -8,7 +8,7 @@
 //! period, which protects uploads, builds and backups in progress, unless it is [`held`] for the operator.
 //!
 //! Invariants: a chunk is retained if any record needs it, if it was rewritten since (a record may be about to reference it), or
-//! if it may belong to a running batch prediction. If any record is unreadable, nothing is removed.
+//! if it may belong to a running batch prediction or training job. If any record is unreadable, nothing is removed.
 
 pub mod held;
 
@@ -25,11 +25,16 @@ use covey_state::governance::erasure::files;
 use covey_state::registry::Artifact;
 use covey_state::{Digest, Key, Record, Timestamp};
 use futures::future::BoxFuture;
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
+use parking_lot::Mutex;
 
 /// A chunk that is still unreferenced after this long is not about to be referenced.
 const REFERENCE_GRACE: Duration = Duration::from_secs(24 * 3_600);
 /// A generous bound on clock skew between nodes.
 const CLOCK_SKEW_MARGIN: Duration = Duration::from_secs(60);
+
+/// The number of groups that are scanned at once.
+const SCANS_MAX: usize = 16;
 
 /// A time for each chunk: its last write, or the cutoff for its removal.
 type ChunkTimes = BTreeMap<Digest, SystemTime>;
@@ -85,11 +90,16 @@ async fn remove_unreferenced(ctx: &Context, grace: Duration) -> Result<(), Failu
 pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure> {
     let mut candidates = ChunkTimes::new();
     let now = SystemTime::now();
+    let mut trainings = Trainings::default();
     let kinds = [Key::Dataset(String::new(), 0), Key::Job(String::new())];
     for_each_record(ctx, caller, &kinds, |record| {
+        trainings.add(record);
         collect_garbage(record, now, &mut candidates)
     })
     .await?;
+    for digest in trainings.chunks() {
+        candidates.remove(digest);
+    }
     let local = ctx.artifacts.stored_here(candidates.keys().copied().collect());
     let local = local.await?.into_iter();
     let mut removable: ChunkTimes = local
@@ -107,6 +117,37 @@ pub(super) async fn remove(ctx: &Context, caller: &Caller) -> Result<(), Failure
     ctx.artifacts.remove_local(removable.into_iter().collect()).await
 }
 
+/// The erased training sets, and the running training jobs. A job keeps its set, or frequent erasures would let none finish.
+#[derive(Default)]
+struct Trainings {
+    erased: BTreeMap<(String, u64), Vec<Digest>>,
+    running: Vec<(String, u64)>,
+}
+
+impl Trainings {
+    fn add(&mut self, record: &Record) {
+        match record {
+            Record::Dataset(set) if set.erased_at.is_some() => {
+                let version = (set.spec.name.clone(), set.version);
+                self.erased.insert(version, set.artifact.chunks.clone());
+            }
+            Record::Job(job) if job.spec.is_training() && !job.state.is_final() => {
+                self.running
+                    .push((job.spec.dataset.clone(), job.spec.dataset_version));
+            }
+            _ => {}
+        }
+    }
+
+    /// The chunks of the erased sets that are still being read.
+    fn chunks(&self) -> impl Iterator<Item = &Digest> {
+        self.running
+            .iter()
+            .filter_map(|version| self.erased.get(version))
+            .flatten()
+    }
+}
+
 /// The start keys of all records with files. A build registers its version before it ends, so a scan in this order sees its chunks
 /// in at least one of the two records.
 fn jobs_first() -> Vec<Key> {
@@ -120,24 +161,33 @@ async fn for_each_record(
     ctx: &Context,
     caller: &Caller,
     starts: &[Key],
-    mut visit: impl FnMut(&Record) -> Result<(), Failure> + Send,
+    visit: impl FnMut(&Record) -> Result<(), Failure> + Send,
 ) -> Result<(), Failure> {
     let consistency = Consistency::Linearizable;
     // A node that has left stores no files of later projects.
     if !ctx.groups.has_left() {
         ctx.groups.sync_catalog(caller).await?;
     }
+    let visit = &Mutex::new(visit);
+    let mut scans = Vec::new();
     for group in ctx.groups.data_groups() {
-        for start in starts {
-            let mut pages = ctx
-                .groups
-                .pages(caller, group, start.clone(), same_kind, consistency);
-            while let Some(page) = pages.next().await? {
-                page.iter().try_for_each(|(_, record)| visit(record))?;
+        scans.push(async move {
+            for start in starts {
+                let mut pages = ctx
+                    .groups
+                    .pages(caller, group, start.clone(), same_kind, consistency);
+                while let Some(page) = pages.next().await? {
+                    let mut visit = visit.lock();
+                    page.iter().try_for_each(|(_, record)| visit(record))?;
+                }
             }
-        }
+            Ok(())
+        });
     }
-    Ok(())
+    stream::iter(scans)
+        .buffer_unordered(SCANS_MAX)
+        .try_collect()
+        .await
 }
 
 /// Adds a record's garbage chunks to the candidates.

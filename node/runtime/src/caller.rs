@@ -21,6 +21,7 @@ use uuid::Uuid;
 
 use crate::error::Failure;
 use crate::memory::{Budget, Lease, LeaseOwner, Purpose};
+use crate::metrics::Maintenance;
 use crate::scheduler::Class;
 use crate::trace::{SpanGuard, Trace};
 
@@ -110,6 +111,8 @@ pub struct Caller {
     tenant: Option<Arc<str>>,
     /// The groups that its lists and walks leave out.
     skipped: Option<Arc<BTreeSet<GroupId>>>,
+    /// The operation under which its reads and commits are counted.
+    maintenance: Option<Maintenance>,
 }
 
 impl Caller {
@@ -150,7 +153,20 @@ impl Caller {
             is_listing: false,
             tenant: None,
             skipped: None,
+            maintenance: None,
         }
+    }
+
+    /// The same caller, whose reads and commits are counted as the work of an operation.
+    #[must_use]
+    pub fn for_maintenance(mut self, operation: impl Into<Option<Maintenance>>) -> Self {
+        self.maintenance = operation.into();
+        self
+    }
+
+    /// The operation under which its reads and commits are counted.
+    pub const fn maintenance(&self) -> Option<Maintenance> {
+        self.maintenance
     }
 
     /// The same caller, whose lists and walks leave out these groups. It must not conclude that a record does not exist.
@@ -267,6 +283,7 @@ impl Caller {
             lists_all_projects: self.lists_all_projects,
             tenant: self.tenant.clone(),
             skipped: self.skipped.clone(),
+            maintenance: self.maintenance,
             ..Self::new(self.request_id, self.by.clone(), deadline)
         }
     }

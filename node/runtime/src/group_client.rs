@@ -49,6 +49,7 @@ use crate::clock::Clock;
 use crate::control::ControlWatch;
 use crate::disk::Disks;
 use crate::error::Failure;
+use crate::metrics::{Metrics, WorkCounters};
 use crate::peers::Peers;
 
 /// The response to an applied command, and its position in the log of the group.
@@ -94,6 +95,7 @@ pub struct Parts {
     pub disks: Disks,
     /// The files that commands reference.
     pub artifacts: Artifacts,
+    pub metrics: Arc<Metrics>,
 }
 
 impl GroupClient {
@@ -195,14 +197,29 @@ impl GroupClient {
                 caller.record_possible_outage();
             }
             let _trace_guard = caller.trace.as_ref().map(|trace| trace.commit(group, leader));
+            let counted = self.work_of(caller).map(WorkCounters::begin_commit);
             let committed = self
                 .parts
                 .host
                 .propose_for(id, group, entry, caller.deadline)
                 .await?;
+            if let Some(counted) = counted {
+                counted.finish();
+            }
             decode_applied(group, &committed)
                 .map_err(|failure| caller.note_failure(failure, request.origin.as_ref()))
         })
+    }
+
+    fn work_of(&self, caller: &Caller) -> Option<&WorkCounters> {
+        Some(self.parts.metrics.maintenance.of(caller.maintenance()?))
+    }
+
+    /// Counts records that a maintenance operation has read.
+    pub fn count_scanned(&self, caller: &Caller, records: usize) {
+        if let Some(work) = self.work_of(caller) {
+            work.add_scanned(records as u64);
+        }
     }
 
     /// Copies files to a majority of the group's voters, and repeats that if the voters changed meanwhile.

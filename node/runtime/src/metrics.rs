@@ -4,6 +4,7 @@
 mod activity;
 mod artifacts;
 mod inference;
+mod maintenance;
 mod models;
 mod objects;
 mod overloads;
@@ -28,6 +29,7 @@ use crate::memory::PoolUsage;
 pub use activity::PROBES;
 pub use artifacts::ArtifactMetrics;
 pub use inference::{InferenceGuard, InferenceMetrics, InferenceStats, Meter};
+pub use maintenance::{Maintenance, MaintenanceMetrics, PendingCommit, WorkCounters};
 pub use models::{LoadedModelGuard, ModelFault, ModelMetrics};
 pub use scheduler::SchedulerMetrics;
 pub use signals::{Sample, SignalGauge, SignalMetrics};
@@ -51,6 +53,8 @@ pub struct Metrics {
     pub models: ModelMetrics,
     /// The metrics of replica comparisons.
     pub verify: VerifyMetrics,
+    /// The work of maintenance operations.
+    pub maintenance: MaintenanceMetrics,
     /// The metrics of clock comparisons.
     pub clocks: ClockMetrics,
     /// The replication state of artifacts.
@@ -161,6 +165,7 @@ impl Metrics {
             inference: InferenceMetrics::new()?,
             models: ModelMetrics::new()?,
             verify: VerifyMetrics::new()?,
+            maintenance: MaintenanceMetrics::new()?,
             clocks: ClockMetrics::new()?,
             artifacts: ArtifactMetrics::new()?,
             disk: DiskMetrics::new()?,
@@ -184,6 +189,7 @@ impl Metrics {
         metrics.inference.register(&metrics.registry)?;
         metrics.models.register(&metrics.registry)?;
         metrics.verify.register(&metrics.registry)?;
+        metrics.maintenance.register(&metrics.registry)?;
         metrics.artifacts.register(&metrics.registry)?;
         metrics.disk.register(&metrics.registry)?;
         metrics.register(Box::new(metrics.clocks.ahead.clone()))?;

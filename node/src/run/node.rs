@@ -310,6 +310,7 @@ fn build_context(
         peers: peers.clone(),
         clock: clock.clone(),
         disks: disks.clone(),
+        metrics: Arc::clone(&metrics),
     });
     Ok(Context::new(context::NodeComponents {
         groups,

@@ -1,4 +1,4 @@
-//! Passes over all events of a stream. They run on the leader of the control group.
+//! Passes over all events of a stream. Each group's leader runs them in that group; before cluster version 5, the control group's leader does.
 //!
 //! A new view needs a pass, and so does a view whose columns change: every event is derived again, and the view then becomes active. After
 //! a restore or a recovery, the groups may be from different times, and a pass *reconciles* the stream with all its views.
@@ -6,6 +6,7 @@
 //! Invariant: each group stores its own position in a pass, so a new leader repeats at most one run of a fill, or one page.
 
 mod copies;
+mod count;
 mod fill;
 mod reconciliation;
 mod run;
@@ -21,11 +22,12 @@ use covey_state::{ClusterFeature, GroupId, ViewId};
 use tokio::time::Instant;
 
 pub use self::copies::return_copies;
-use self::fill::Fill;
 pub use self::fill::FillProgress;
+use self::fill::{Fill, cursor_of};
 use self::reconciliation::Reconciliation;
 pub use self::walk::Place;
 pub(crate) use self::walk::first_place;
+use self::walk::maintained;
 use crate::{Catalog, Error, Groups, Projection};
 
 /// How long one pass runs before the next one takes its turn. Also the retry interval.
@@ -67,7 +69,7 @@ impl Backfill {
         let Some(cluster) = catalog.cluster() else {
             return Ok(());
         };
-        if !groups.leads(GroupId::CONTROL) || catalog.is_fenced() {
+        if catalog.is_fenced() {
             return Ok(());
         }
         self.history = cluster.history();
@@ -124,7 +126,9 @@ async fn fill(
         }
     }
     fills.retain_mut(|it| it.retain(&installing));
-    if installing.is_empty() {
+    if installing.is_empty() || !groups.leads(GroupId::CONTROL) && maintained(groups, stream.span).is_empty()
+    {
+        fills.clear();
         return result;
     }
     if awaits_repair(&*groups.catalog(), cluster, stream) {
@@ -158,6 +162,11 @@ async fn take_turn(
     fill: &mut Fill,
 ) -> Result<(), Error> {
     let end = Instant::now() + TURN;
+    fill.follow_leaders(&*groups.renewed()).await?;
+    // The last node to finish activates the views. If it fails to, the control group's leader does.
+    if fill.is_finished() && !groups.leads(GroupId::CONTROL) {
+        return Ok(());
+    }
     while !fill.is_finished() {
         let has_new_views = || groups.catalog().derived_from(views.stream).len() > views.derived.len();
         if Instant::now() >= end || (!fill.has_derived() && has_new_views()) {
@@ -165,13 +174,37 @@ async fn take_turn(
         }
         fill.step(&*groups.renewed()).await?;
     }
+    for view in views.derived.iter().filter(|it| fill.has(it)) {
+        activate_if_filled(&*groups.renewed(), cluster.history(), views.stream, view).await?;
+    }
+    Ok(())
+}
+
+async fn activate_if_filled(
+    groups: &dyn Groups,
+    history: u128,
+    stream: &InstalledView,
+    view: &InstalledView,
+) -> Result<(), Error> {
+    if !cursor_of(history, stream, view)?
+        .is_finished(groups, stream.span)
+        .await?
+    {
+        return Ok(());
+    }
+    // This node's catalog may have lacked a recovery.
+    let catalog = groups.sync_catalog().await?;
+    let Some(cluster) = catalog.cluster().filter(|it| it.history() == history) else {
+        return Ok(());
+    };
+    let is_waiting =
+        |it: &InstalledView| it.phase == Phase::Installing && it.schema_version == view.schema_version;
     // Reads trust the earlier version of a view in its healthy groups, but the stream may still lack values for its new columns.
     let is_recorded = cluster.version.supports(ClusterFeature::StreamRecovery);
-    let is_incomplete = is_recorded && views.awaits_reconciliation(cluster);
-    for view in views.derived.iter().filter(|it| fill.has(it)) {
-        if view.schema_version == 1 || !is_incomplete {
-            groups.renewed().activate(view).await?;
-        }
+    let is_incomplete =
+        is_recorded && StreamViews::new(stream, catalog.views().values()).awaits_reconciliation(cluster);
+    if catalog.view_by_id(view.id).is_some_and(is_waiting) && (view.schema_version == 1 || !is_incomplete) {
+        groups.activate(view).await?;
     }
     Ok(())
 }

@@ -10,7 +10,7 @@ pub mod copies;
 pub mod found;
 pub mod search;
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::completeness::StreamViews;
@@ -19,84 +19,86 @@ use covey_state::entity::{EntityKey, KeyPart};
 use covey_state::governance::erasure::{ERASURE_MICROS_MAX, Erasure};
 use covey_state::row::{Row, RowVersion};
 use covey_state::value::Value;
-use covey_state::{ClusterFeature, Command, GroupId, Position, Rejection, Timestamp, ViewId};
+use covey_state::{ClusterFeature, Command, GroupId, Position, Rejection, Timestamp};
 
 use self::search::{ErasedCopy, ErasedSearch, Selection};
 use crate::backfill::{Place, first_place};
 use crate::groups::GroupWalk;
 use crate::{Catalog, Error, Groups, StreamEvent, read_some};
 
-/// A pass over the views of a stream that have another entity's join keys as columns. It erases the rows of erased entities.
-pub(crate) struct ViewSweep {
-    selection: Selection,
-    /// The remaining views, each with its remaining groups.
-    views: VecDeque<(ViewId, GroupWalk)>,
-    /// Where the next page of the current group begins.
-    from: Place,
+/// A pass over a view that has another entity's join keys as columns. It erases the rows of erased entities.
+pub(crate) struct Sweep<'a> {
+    pub(crate) catalog: &'a dyn Catalog,
+    pub(crate) stream: &'a InstalledView,
+    pub(crate) view: &'a InstalledView,
+    pub(crate) selection: Selection,
 }
 
-impl ViewSweep {
-    pub(crate) fn new(catalog: &dyn Catalog, views: &StreamViews<'_>, selection: Selection) -> Self {
-        let entity_keys = catalog.entity_keys(views.stream);
-        let mut pending = VecDeque::new();
-        for view in &views.derived {
-            let mut fields = entity_keys.iter().filter_map(|it| view.key_fields(it)).flatten();
-            let has_key_column = fields.any(|it| matches!(it, Field::Column(_)));
-            if has_key_column && catalog.version().supports(ClusterFeature::StreamRecovery) {
-                pending.push_back((view.id, GroupWalk::of_span(view.span)));
-            }
-        }
-        Self {
-            selection,
-            views: pending,
-            from: first_place(),
-        }
-    }
+/// The result of one page of a [`Sweep`].
+pub(crate) struct SweptPage {
+    /// The position of its erasure, if it had one.
+    position: Option<Position>,
+    /// Where the next page begins; `None` after the group's last.
+    pub(crate) next: Option<Place>,
+}
 
-    pub(crate) fn is_finished(&self) -> bool {
-        self.views.is_empty()
+/// The views of a stream that need a [`Sweep`].
+pub(crate) fn swept_views<'a>(catalog: &dyn Catalog, views: &StreamViews<'a>) -> Vec<&'a InstalledView> {
+    if catalog.version().lacks(ClusterFeature::StreamRecovery) {
+        return Vec::new();
     }
+    let entity_keys = catalog.entity_keys(views.stream);
+    let has_key_column = |view: &&InstalledView| {
+        let mut fields = entity_keys.iter().filter_map(|it| view.key_fields(it)).flatten();
+        fields.any(|it| matches!(it, Field::Column(_)))
+    };
+    views.derived.iter().copied().filter(has_key_column).collect()
+}
 
-    /// Handles one page, and returns the position of its erasure if it had one. After a failure, the next step repeats the page.
-    pub(crate) async fn step(
-        &mut self,
+impl Sweep<'_> {
+    /// Handles one page of a group. If the group splits meanwhile, the next page is the same one.
+    pub(crate) async fn page(
+        &self,
         groups: &dyn Groups,
-        catalog: &dyn Catalog,
-        stream: &InstalledView,
-    ) -> Result<Option<Position>, Error> {
-        let Some((view, walk)) = self.views.front_mut() else {
-            return Ok(None);
-        };
-        let Some((view, group)) = catalog.view_by_id(*view).zip(walk.current()) else {
-            self.views.pop_front();
-            self.from = first_place();
-            return Ok(None);
-        };
+        group: GroupId,
+        from: Place,
+    ) -> Result<SweptPage, Error> {
         let search = ErasedSearch {
-            stream: stream.clone(),
-            view: view.id,
-            entity_keys: catalog.entity_keys(stream),
+            stream: self.stream.clone(),
+            view: self.view.id,
+            entity_keys: self.catalog.entity_keys(self.stream),
             selection: self.selection,
-            from: self.from.clone(),
+            from,
         };
         let page = groups.find_erased(group, search.clone()).await?;
-        let versions = unknown_versions(groups, stream, view, &search.entity_keys, page.found).await?;
-        let mut position = None;
-        if !versions.is_empty() {
-            let erasure = Erasure::DerivedVersions {
-                view: view.id,
-                versions,
-            };
-            position = erase(groups, group, erasure).await?;
-            if position.is_none() {
-                return Ok(None);
+        let versions =
+            unknown_versions(groups, self.stream, self.view, &search.entity_keys, page.found).await?;
+        if versions.is_empty() {
+            return Ok(SweptPage {
+                position: None,
+                next: page.next,
+            });
+        }
+        let view = self.view.id;
+        let position = erase(groups, group, Erasure::DerivedVersions { view, versions }).await?;
+        let next = if position.is_some() { page.next } else { Some(search.from) };
+        Ok(SweptPage { position, next })
+    }
+
+    /// Handles all groups, and returns the positions of the erasures.
+    async fn run(&self, groups: &dyn Groups) -> Result<Vec<Position>, Error> {
+        let mut positions = Vec::new();
+        let mut walk = GroupWalk::of_span(self.view.span);
+        while let Some(group) = walk.current() {
+            let mut next = Some(first_place());
+            while let Some(from) = next {
+                let page = self.page(&*groups.renewed(), group, from).await?;
+                positions.extend(page.position);
+                next = page.next;
             }
+            walk.advance(&*groups.renewed()).await?;
         }
-        if page.next.is_none() {
-            walk.advance(groups).await?;
-        }
-        self.from = page.next.unwrap_or_else(first_place);
-        Ok(position)
+        Ok(positions)
     }
 }
 
@@ -124,9 +126,14 @@ pub async fn erase_lost_versions(
     } else {
         Selection::Replaced
     };
-    let mut sweep = ViewSweep::new(&*current, &views, selection);
-    while !sweep.is_finished() {
-        positions.extend(sweep.step(&*groups.renewed(), &*current, stream).await?);
+    for view in swept_views(&*current, &views) {
+        let sweep = Sweep {
+            catalog: &*current,
+            stream,
+            view,
+            selection,
+        };
+        positions.extend(sweep.run(groups).await?);
     }
     // The stream does not know the entities of the marks that a reconciliation has left.
     let since = catalog.log_time().time.plus_micros(-ERASURE_MICROS_MAX);

@@ -10,6 +10,8 @@ use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
 
+use futures::future::join_all;
+
 use crate::groups::propose;
 use crate::{Error, Groups, Scan, stored};
 
@@ -19,6 +21,9 @@ pub const INTERVAL: Duration = Duration::from_secs(5);
 const SCANS_PER_RETENTION: i64 = 4;
 const SCAN_MICROS_MIN: i64 = 60 * covey_state::time_span::SECOND;
 const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
+
+/// A node scans its groups at once. They share the rows of one command, but each reads at least this many at a time.
+const PAGE_ROWS_MIN: usize = 128;
 
 /// The progress of one node.
 #[derive(Default)]
@@ -54,9 +59,13 @@ impl Expiry {
                 .get(group)
                 .is_none_or(|at| at.plus_micros(pause) <= now)
         });
+        let page_rows = (ROWS_MAX / due.len().max(2)).max(PAGE_ROWS_MIN);
+        let scans = due
+            .iter()
+            .map(|(group, oldest)| expire(groups, *group, oldest, page_rows));
         let mut result = Ok(());
-        for (group, oldest) in due {
-            match expire(groups, group, &oldest).await {
+        for (&group, scanned) in due.keys().zip(join_all(scans).await) {
+            match scanned {
                 Ok(()) => drop(self.scanned.insert(group, now)),
                 Err(failure) => {
                     tracing::warn!(%group, %failure, "cannot delete expired events yet");
@@ -73,16 +82,20 @@ async fn expire(
     groups: &dyn Groups,
     group: GroupId,
     oldest: &BTreeMap<ViewId, Timestamp>,
+    page_rows: usize,
 ) -> Result<(), Error> {
     for first in [Key::Latest, Key::Replacement] {
+        let mut expired = BTreeMap::<ViewId, Vec<EntityKey>>::new();
         let mut next = Some(first(EntityKey(Vec::new()), ViewId::new(0)));
         while let Some(from) = next {
             let groups = &*groups.renewed();
             let mut page = groups
-                .scan_local(group, Scan::of_kind(from, ROWS_MAX + 1))
+                .scan_local(group, Scan::of_kind(from, page_rows + 1))
                 .await?;
-            next = page.split_off(page.len().min(ROWS_MAX)).pop().map(|(key, _)| key);
-            let mut expired = BTreeMap::<ViewId, Vec<EntityKey>>::new();
+            next = page
+                .split_off(page.len().min(page_rows))
+                .pop()
+                .map(|(key, _)| key);
             for (key, record) in page {
                 let (id, stream, time) = match (key, record) {
                     (Key::Latest(id, stream), Record::Row(row)) => (id, stream, row.event_time),
@@ -93,7 +106,10 @@ async fn expire(
                     expired.entry(stream).or_default().push(id);
                 }
             }
-            for (stream, ids) in expired {
+            // The next page must fit into the same command.
+            let is_due = |ids: &[EntityKey]| next.is_none() || ids.len() + page_rows > ROWS_MAX;
+            let due: Vec<_> = expired.extract_if(.., |_, ids| is_due(ids)).collect();
+            for (stream, ids) in due {
                 propose(groups, group, StreamCommand::Expire(stream, ids)).await?;
             }
         }

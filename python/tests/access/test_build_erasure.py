@@ -84,6 +84,17 @@ def test_a_running_build_loses_only_the_examples_of_erased_entities(node: covey.
         node.dataset("slow", 1)
 
 
+def test_a_build_continues_if_an_erasure_empties_one_of_its_parts(node: covey.Client) -> None:
+    rows = examples(800)
+    node.push("cards", rows.assign(scan=b"scan"))
+    spine = covey.Spine("cards", since="2026-01-01", until="2026-02-01")
+    node.apply(covey.Dataset("slow", service="cards", spine=spine))
+    job = node.submit_dataset("slow", part_rows=1)
+    assert job in erase(node, "id=799")
+    node.wait_for_job(job)
+    assert pa.table(node.dataset("slow"))["id"].to_pylist() == list(range(799))
+
+
 def test_a_build_whose_examples_are_all_erased_is_withdrawn(node: covey.Client) -> None:
     job = node.submit_dataset("slow", examples(600).assign(id=1), service="cards", part_rows=1)
     assert job in erase(node, "id=1")

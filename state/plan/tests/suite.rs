@@ -20,6 +20,7 @@ mod difference;
 mod drift;
 mod dry_run;
 mod erasure;
+mod erasure_jobs;
 mod event_order;
 mod event_rules;
 mod events;

@@ -4,6 +4,8 @@
 //! entry never scans. Records that are already gone are ignored, so the request is safe to retry.
 
 pub mod files;
+pub mod index;
+pub mod job;
 pub mod kinds;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use self::job::{ErasureJob, ErasureProgress};
 use crate::entity::EntityKey;
 use crate::id::{GroupId, Timestamp, ViewId};
 use crate::jobs::build_filter::BuildFilter;
@@ -179,6 +182,23 @@ pub enum Erasure {
         id: String,
         #[n(1)]
         filters: Vec<BuildFilter>,
+    },
+    /// Nothing. It stores the record from which an interrupted erasure is resumed. Needs cluster version 5.
+    #[n(29)]
+    Begin(#[n(0)] Box<ErasureJob>),
+    /// Nothing. It updates that record, and returns 0 if there is none. Needs cluster version 5.
+    #[n(30)]
+    Progress {
+        #[n(0)]
+        id: String,
+        #[n(1)]
+        progress: ErasureProgress,
+    },
+    /// That record. Needs cluster version 5.
+    #[n(31)]
+    End {
+        #[n(0)]
+        id: String,
     },
 }
 

@@ -52,6 +52,17 @@ pub enum LifecycleCommand {
     /// number. Since cluster version 4.
     #[n(11)]
     ClearDropped(#[n(0)] String),
+    /// Control: adds the rows that one node has read to the progress of a backfill. Since cluster version 5.
+    #[n(12)]
+    CountBackfill {
+        /// The view's name.
+        #[n(0)]
+        view: String,
+        #[n(1)]
+        schema_version: u32,
+        #[n(2)]
+        rows: u64,
+    },
 }
 
 /// Objects that are declared together, in the order in which they are applied.

@@ -33,7 +33,8 @@ impl Record {
             | Self::DatasetInput(_) | Self::AlertRule(_) | Self::Source(_) | Self::SourceMark(_)
             | Self::Revision(_) | Self::Backfill(_) | Self::Block(_) | Self::Omissions(_)
             | Self::SuppressionList(_) | Self::Suppression(_) | Self::Outbox(_) | Self::LogTime(_) | Self::Derivation(_)
-            | Self::PairSet(_) | Self::ScorePair(_) | Self::Provenance(_) | Self::Notes(_) | Self::Skipped(_) => Vec::new(),
+            | Self::PairSet(_) | Self::ScorePair(_) | Self::Provenance(_) | Self::Notes(_) | Self::Skipped(_)
+            | Self::Erasure(_) => Vec::new(),
         }
     }
 }

@@ -93,6 +93,7 @@ fn read(reader: &mut Reader<'_>) -> Result<Key, KeyDecodeError> {
             layout(tag, reader)?
         }
         tag::SKIPPED => Key::Skipped(reader.u64()?),
+        tag::ERASURE => Key::Erasure(reader.text()?),
         unknown => return Err(KeyDecodeError::Tag(unknown)),
     })
 }

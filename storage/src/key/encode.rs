@@ -101,6 +101,7 @@ fn write<'w>(out: &'w mut Writer, key: &Key) -> &'w mut Writer {
         Key::SourceMark(name, of) => out.u8(tag::SOURCE_MARK).text(name).text(of), Key::Usage(object) => out.u8(tag::USAGE).text(object),
         Key::Outbox(view, index) => out.u8(tag::OUTBOX).u32(view.get()).u64(*index), Key::CatalogFloor(view) => out.u8(tag::CATALOG_FLOOR).u32(view.get()),
         Key::Derivation(view, scanned) => out.u8(tag::DERIVATION).u32(view.get()).u32(scanned.get()), Key::Skipped(index) => out.u8(tag::SKIPPED).u64(*index),
+        Key::Erasure(id) => out.u8(tag::ERASURE).text(id),
         Key::Retired(view) => out.u8(tag::RETIRED).u32(view.get()), Key::Receipt(at, id) => out.u8(tag::RECEIPT).i64(at.micros()).bytes(id.as_bytes()),
         Key::Revision(name, number) => out.u8(tag::REVISION).text(name).u64(*number), Key::DeletedProject(name) => out.u8(tag::DELETED_PROJECT).text(name),
         Key::DeletedView(view) => out.u8(tag::DELETED_VIEW).u32(view.get()), Key::Columnar(view) => out.u8(tag::COLUMNAR).u32(view.get()),

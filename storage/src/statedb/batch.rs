@@ -24,6 +24,7 @@ use super::erased_keys::ErasingEntry;
 use super::hot_cache::{HotWriteGuard, may_be_hot};
 use super::layout::{self, Marker};
 use super::scan_hints::ScanHints;
+use super::value_index::{Fields, Update};
 use super::view::GroupView;
 use super::{Shared, family, split};
 use crate::error::Error;
@@ -211,17 +212,27 @@ impl GroupBatch {
     /// Atomically writes the staged changes and the `applied` marker. The write survives a process crash, but only
     /// [`super::StateDb::flush`] syncs it. Fails if the group was erased after its state was opened.
     pub fn commit(mut self, applied: Bytes) -> Result<(), Error> {
-        let erasing = std::mem::take(&mut self.erasing);
+        let mut erasing = std::mem::take(&mut self.erasing);
+        let indexed = self.shared.value_indexes.of(self.group);
+        let mut indexed = indexed.lock();
+        let fields = Fields::current(&self.shared, self.group, &mut indexed)?;
+        let index_update = self.index_update(fields)?;
+        if let Some((entry, update)) = erasing.last_mut().zip(index_update.as_ref()) {
+            entry.add_terms(update.removed_terms());
+        }
         self.shared.erased_keys.record(self.group, erasing);
         let records = self.staged_from((Table::Records, Vec::new())).map(|(key, _)| key);
         let keys = self.cleared.is_empty().then_some(records);
         let _feed = self.shared.control_feed.begin_write(self.group, keys);
         if let Some((state, cut)) = self.shard.as_deref().zip(self.cut()) {
-            return self.commit_cut(state, cut, &applied);
+            return self.commit_cut(state, cut, &applied, &mut indexed);
         }
         let (_turn, gate) = split::lock_for_commit(&self.shared, self.group);
         gate.check(self.group, self.erasures)?;
         let mut batch = self.to_write_batch(&applied)?;
+        if let Some(update) = index_update {
+            update.write(&mut batch);
+        }
         if let Some(target) = gate.splits.copies.get(&self.group)
             && !is_planted(Bug::SplitWithoutMirror)
         {
@@ -233,6 +244,19 @@ impl GroupBatch {
         self.feed_rows(None);
         fault!("statedb::after_commit");
         Ok(())
+    }
+
+    /// The changes of the value index; `None` if nothing is indexed.
+    fn index_update<'a>(&'a self, fields: &'a Fields) -> Result<Option<Update<'a>>, Error> {
+        let Some(mut update) = Update::new(fields, &self.base) else {
+            return Ok(None);
+        };
+        for Range { start, end } in &self.cleared {
+            update.clear(start.0, start.1.as_slice()..end.1.as_slice())?;
+        }
+        let changes = self.staged.iter();
+        update.replace(changes.map(|(key, staged)| (key, staged.value.as_deref())))?;
+        Ok(Some(update))
     }
 
     /// Builds the write for the staged changes and the `applied` marker, and updates the scan hints for it.

@@ -6,12 +6,14 @@
 //!
 //! Invariant: a group counts as compacted only if its files were written after the deletion.
 
+use std::collections::BTreeSet;
+
 use covey_state::GroupId;
 use rocksdb::{Range, ReadOptions, WriteBatch};
 
 use super::erased_keys::KeyRange;
 use super::layout::{self, Marker, TABLES};
-use super::{Shared, StateDb, family};
+use super::{Shared, StateDb, family, value_index};
 use crate::error::Error;
 use crate::files;
 
@@ -30,7 +32,7 @@ impl StateDb {
 
     /// Rewrites the files that hold data of an erased group. The group may since have been re-created.
     pub fn compact_erased(&self, group: GroupId) -> Result<(), Error> {
-        rewrite(&self.0, group, None, whole(group))
+        rewrite(&self.0, group, None, whole(group)).map(drop)
     }
 
     /// Rewrites all files encrypted with an old data key, until `should_continue` returns false.
@@ -88,16 +90,18 @@ pub(super) fn compact(
     erasures: u64,
     through: u64,
     ranges: Vec<KeyRange>,
-) -> Result<(), Error> {
-    rewrite(shared, group, Some((through, erasures)), ranges)?;
+) -> Result<u64, Error> {
+    let bytes = rewrite(shared, group, Some((through, erasures)), ranges)?;
     shared.erased_keys.forget(group, through);
-    Ok(())
+    Ok(bytes)
 }
 
-/// The ranges with all keys of a group.
+/// The ranges with all keys of a group and of its value index.
 pub(super) fn whole(group: GroupId) -> Vec<KeyRange> {
     let (start, end) = layout::group_bounds(group);
-    TABLES.map(|table| (table, start.clone()..end.clone())).to_vec()
+    let mut ranges = TABLES.map(|table| (table, start.clone()..end.clone())).to_vec();
+    ranges.push((value_index::TABLE, value_index::bounds(group)));
+    ranges
 }
 
 fn rewrite(
@@ -105,13 +109,13 @@ fn rewrite(
     group: GroupId,
     compacted: Option<(u64, u64)>,
     ranges: Vec<KeyRange>,
-) -> Result<(), Error> {
+) -> Result<u64, Error> {
     let db = &shared.db;
     let erasure_marker = || layout::read_marker(db, group, Marker::Erased, &ReadOptions::default());
     let before = erasure_marker()?;
     // The former replica's data may be in any file.
     let ranges = if before.is_some() { whole(group) } else { ranges };
-    compact_ranges(shared, group, ranges)?;
+    let bytes = compact_ranges(shared, group, ranges)?;
     shared.derived.purge()?;
     shared.row_feeds.notify();
     // A concurrent erasure requires another compaction.
@@ -124,16 +128,17 @@ fn rewrite(
     if before.is_some() && erasure_marker()? == before {
         layout::remove_marker(group, Marker::Erased, &mut batch);
     }
-    db.write(batch).map_err(|source| shared.write_failed(source))
+    db.write(batch).map_err(|source| shared.write_failed(source))?;
+    Ok(bytes)
 }
 
-/// Rewrites a group's files, and leaves its markers unchanged.
-pub(super) fn compact_files(shared: &Shared, group: GroupId) -> Result<(), Error> {
+/// Rewrites a group's files, and leaves its markers unchanged. Returns the bytes written.
+pub(super) fn compact_files(shared: &Shared, group: GroupId) -> Result<u64, Error> {
     compact_ranges(shared, group, whole(group))
 }
 
-/// Rewrites the files that overlap these sorted ranges of a group.
-fn compact_ranges(shared: &Shared, group: GroupId, ranges: Vec<KeyRange>) -> Result<(), Error> {
+/// Rewrites the files that overlap these sorted ranges of a group. Returns the size of the new files, including those of concurrent compactions.
+fn compact_ranges(shared: &Shared, group: GroupId, ranges: Vec<KeyRange>) -> Result<u64, Error> {
     let db = &shared.db;
     // The WAL is shared, so its files are deleted only after every table is flushed.
     let flushed = TABLES
@@ -143,11 +148,20 @@ fn compact_ranges(shared: &Shared, group: GroupId, ranges: Vec<KeyRange>) -> Res
         .and_then(|()| db.flush())
         .map_err(|source| shared.write_failed(source))?;
     shared.hot.remove_prefix(&layout::group_prefix(group));
-    for (table, range) in join_neighbors(shared, ranges) {
-        let options = files::full_compaction_options();
-        db.compact_range_cf_opt(family(db, table), Some(&range.start), Some(&range.end), &options);
+    let live_files = || db.live_files().map_err(Error::database("list the state files"));
+    let before: BTreeSet<String> = live_files()?.into_iter().map(|file| file.name).collect();
+    for ranges in join_neighbors(shared, ranges).chunk_by(|one, next| one.0 == next.0) {
+        shared.with_narrow_files(ranges[0].0, || {
+            for (table, range) in ranges {
+                let options = files::full_compaction_options();
+                db.compact_range_cf_opt(family(db, *table), Some(&range.start), Some(&range.end), &options);
+            }
+        });
     }
-    Ok(())
+    let written = live_files()?
+        .into_iter()
+        .filter(|file| !before.contains(&file.name));
+    Ok(written.map(|file| file.size as u64).sum())
 }
 
 /// Joins the sorted ranges that may share a file, which would otherwise be rewritten for each.

@@ -13,7 +13,7 @@ use covey_state::key::Table;
 use covey_state::{GroupId, Key};
 use parking_lot::Mutex;
 
-use super::layout;
+use super::{layout, value_index};
 use crate::key;
 
 /// The maximum number of entities and records that are remembered for a group.
@@ -30,6 +30,8 @@ pub(super) struct ErasingEntry {
     pub(super) previous: u64,
     entities: BTreeSet<EntityKey>,
     records: BTreeSet<Key>,
+    /// The beginnings of the keys that it has removed from the value index.
+    terms: BTreeSet<Vec<u8>>,
 }
 
 /// The erasing entries that each group has applied since its last purge, by index.
@@ -58,8 +60,12 @@ impl ErasingEntry {
         }
     }
 
+    pub(super) fn add_terms(&mut self, terms: BTreeSet<Vec<u8>>) {
+        self.terms.extend(terms);
+    }
+
     fn len(&self) -> usize {
-        self.entities.len() + self.records.len()
+        self.entities.len() + self.records.len() + self.terms.len()
     }
 }
 
@@ -99,6 +105,10 @@ impl ErasedKeys {
             for record in &entry.records {
                 let stored = layout::stored_key(group, record);
                 ranges.push((record.table(), stored.clone()..stored));
+            }
+            for term in &entry.terms {
+                let end = [term.as_slice(), &[u8::MAX]].concat();
+                ranges.push((value_index::TABLE, term.clone()..end));
             }
             index = entry.previous;
         }

@@ -99,15 +99,16 @@ impl GroupState {
 
     /// Compacts the group's files to physically remove the data that was erased up to `through`, and records that as the compacted index.
     /// This includes the copies that splits have made of that data. Data visible to an older view remains (see
-    /// [`super::StateDb::has_view_before`]), and so do the leftovers of a split (see [`Self::finish_purge`]).
-    pub fn compact(&self, through: u64) -> Result<(), Error> {
+    /// [`super::StateDb::has_view_before`]), and so do the leftovers of a split (see [`Self::finish_purge`]). Returns the bytes written.
+    pub fn compact(&self, through: u64) -> Result<u64, Error> {
+        let mut bytes = 0;
         let purged = self.compacted_through()?;
         let mut has_leftovers = false;
         if let Some(state) = self.shard_state()? {
             has_leftovers = state.children.iter().any(|cut| cut.index > purged);
             let later = state.children.iter().filter(|cut| cut.index > through);
             for child in later.map(|cut| cut.child).chain(state.pending) {
-                compaction::compact_files(&self.shared, child)?;
+                bytes += compaction::compact_files(&self.shared, child)?;
             }
         }
         let deleted = self.deleted()?;
@@ -121,11 +122,11 @@ impl GroupState {
         let ranges = ranges.unwrap_or_else(|| compaction::whole(self.group));
         self.refresh_dropped()?;
         let reclaims = is_whole && dropped::is_removable(&self.shared, self.group);
-        compaction::compact(&self.shared, self.group, self.erasures, through, ranges)?;
+        bytes += compaction::compact(&self.shared, self.group, self.erasures, through, ranges)?;
         if reclaims && deleted.is_some_and(|it| it.index <= through) {
             self.mark_reclaimed(deleted)?;
         }
-        Ok(())
+        Ok(bytes)
     }
 
     /// Erases all data of the group, durably. To write to the group afterwards, get its state from the database again.

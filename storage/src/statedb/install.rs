@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 
 use super::export::{SnapshotFile, SnapshotManifest};
 use super::layout::{self, Marker, TABLES, table_name};
-use super::{Shared, family, split};
+use super::{Shared, family, split, value_index};
 use crate::error::{DataLocation, Error};
 use crate::files;
 
@@ -179,7 +179,12 @@ fn replace(shared: &Shared, installing: &PendingInstall, erasures: u64) -> Resul
             overlapping.push(table);
         }
     }
-    write(shared, removal)?;
+    {
+        let indexed = shared.value_indexes.of(group);
+        let mut indexed = indexed.lock();
+        value_index::remove(shared, group, &mut indexed, &mut removal);
+        write(shared, removal)?;
+    }
     fault!("install::removed");
     for table in overlapping {
         prepare_ingest(shared, &installing.manifest, table)?;
@@ -337,6 +342,9 @@ pub(super) fn clear(shared: &Shared, group: GroupId) -> Result<(), Error> {
     let sequence = shared.db.latest_sequence_number().to_be_bytes();
     layout::put_marker(group, Marker::Erased, &sequence, &mut batch);
     {
+        let indexed = shared.value_indexes.of(group);
+        let mut indexed = indexed.lock();
+        value_index::remove(shared, group, &mut indexed, &mut batch);
         let mut gate = shared.write_gate();
         split::on_clear(shared, &mut gate.splits, group, &mut batch);
         write(shared, batch)?;

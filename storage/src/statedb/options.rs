@@ -61,10 +61,20 @@ pub(super) fn database_options(config: &StateDbConfig, verify_wal_chain: bool) -
     options.set_max_background_jobs(i32::from(jobs));
     options.set_max_subcompactions(u32::from(subcompactions));
     files::enable_incremental_sync(&mut options);
-    options.set_keep_log_file_num(4);
+    files::limit_info_log(&mut options);
     options.set_max_open_files(footprint::open_files(config.open_files_max));
     config.encryption.apply_to(&mut options);
     options
+}
+
+/// The size of one compaction. RocksDB's default follows the size of the files at the start.
+pub(super) const fn compaction_bytes_max(config: &StateDbConfig) -> u64 {
+    COMPACTION_FILES_MAX * config.table_file_bytes
+}
+
+/// Level 1 grows with the memtables, so that one compaction out of level 0 does not overfill it.
+pub(super) fn level_base_bytes(config: &StateDbConfig) -> u64 {
+    LEVEL_BASE_BYTES_MIN.max(8 * config.memtable_bytes as u64)
 }
 
 /// Options for every table and for snapshot files, which are ingested directly.
@@ -85,13 +95,11 @@ pub(super) fn table_options(config: &StateDbConfig) -> Options {
     let mut options = files::options_with_files_by_group();
     options.set_block_based_table_factory(&blocks);
     options.set_target_file_size_base(file_bytes(config, 0));
-    // The default follows the size of the files at the start.
-    options.set_max_compaction_bytes(COMPACTION_FILES_MAX * config.table_file_bytes);
+    options.set_max_compaction_bytes(compaction_bytes_max(config));
     files::compress_after_level0(&mut options);
     options.set_write_buffer_size(config.memtable_bytes);
     options.set_max_write_buffer_number(3);
-    // Level 1 grows with the memtables, so that one compaction out of level 0 does not overfill it.
-    options.set_max_bytes_for_level_base(LEVEL_BASE_BYTES_MIN.max(8 * config.memtable_bytes as u64));
+    options.set_max_bytes_for_level_base(level_base_bytes(config));
     // Most lookups during apply miss, since they are for new events, requests and predictions.
     options.set_memtable_whole_key_filtering(true);
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO);

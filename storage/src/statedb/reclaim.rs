@@ -66,12 +66,15 @@ impl GroupState {
         Ok(deleted.bytes.saturating_sub(reclaimed.unwrap_or(0)))
     }
 
-    /// Rewrites the group's files without the data that `deleted` covers, unless an older view is still open.
-    pub fn reclaim(&self, deleted: Option<Deleted>) -> Result<(), Error> {
+    /// Rewrites the group's files without the data that `deleted` covers, unless an older view is still open. Returns the bytes written.
+    pub fn reclaim(&self, deleted: Option<Deleted>) -> Result<u64, Error> {
         self.refresh_dropped()?;
         let is_removable = dropped::is_removable(&self.shared, self.id());
-        compaction::compact_files(&self.shared, self.id())?;
-        if is_removable { self.mark_reclaimed(deleted) } else { Ok(()) }
+        let bytes = compaction::compact_files(&self.shared, self.id())?;
+        if is_removable {
+            self.mark_reclaimed(deleted)?;
+        }
+        Ok(bytes)
     }
 
     pub(super) fn mark_reclaimed(&self, deleted: Option<Deleted>) -> Result<(), Error> {

@@ -20,8 +20,8 @@ use rocksdb::Options;
 use rocksdb::compaction_filter::Decision;
 
 use super::dropped::DroppedViews;
-use super::layout;
 use super::view::GroupView;
+use super::{layout, value_index};
 use crate::error::Error;
 use crate::record;
 
@@ -97,6 +97,9 @@ pub(super) fn install_filter(table: Table, expired: &Arc<RetentionFilter>, optio
     }
     let filter = Arc::clone(expired);
     let decide = move |_: u32, key: &[u8], value: &[u8]| {
+        // A key of the value index shares the fate of its row, which the row's key decides.
+        let indexed = value_index::indexed_key(key);
+        let key = indexed.as_deref().unwrap_or(key);
         let is_expired = table != Table::Latest && filter.should_drop(key, value);
         if is_expired || filter.dropped.removes(key) {
             Decision::Remove

@@ -10,7 +10,7 @@ use covey_state::{Key, ViewId};
 use rocksdb::{DB, Range, ReadOptions};
 
 use super::layout::{PREFIX_BYTES, TABLES, table_name};
-use super::{StateDb, family};
+use super::{StateDb, family, value_index};
 use crate::error::{DataLocation, Error};
 use crate::key;
 
@@ -121,6 +121,8 @@ impl StateUsage {
 
     /// The counter that a stored key contributes to.
     fn counter_for(&mut self, stored: &[u8]) -> &mut u64 {
+        let indexed = value_index::indexed_key(stored);
+        let stored = indexed.as_deref().unwrap_or(stored);
         match key::decode(stored.get(PREFIX_BYTES..).unwrap_or_default()) {
             Ok(
                 Key::Latest(_, view)

@@ -97,7 +97,8 @@ impl GroupView {
             .insert_sums(self.group, &layout::window_sums_key(self.group, of), sums);
     }
 
-    pub(super) const fn group(&self) -> GroupId {
+    /// The group that it shows.
+    pub const fn group(&self) -> GroupId {
         self.group
     }
 

@@ -123,6 +123,7 @@ fn control_key() -> impl Strategy<Value = Key> {
         (view(), number()).prop_map(|(view, index)| Key::Outbox(view, index)),
         view().prop_map(Key::CatalogFloor),
         number().prop_map(Key::Skipped),
+        "[a-f0-9]{0,4}".prop_map(Key::Erasure),
         (view(), view()).prop_map(|(view, scanned)| Key::Derivation(view, scanned)),
         Just(Key::AccessSettings),
         number().prop_map(Key::Audit),

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
 use covey_state::machine::clock::{Deleted, GroupClock};
-use covey_state::{Change, ClusterVersion, Digest, GroupId, Key, Row, StateReader, Value, ViewId};
+use covey_state::{Change, ClusterVersion, Digest, GroupId, Key, Row, StateReader, Timestamp, Value, ViewId};
 use covey_storage::{GroupState, Position, Split, StateDb, StateDbConfig};
 use tempfile::TempDir;
 
@@ -96,6 +96,39 @@ fn ten_times_the_rows_add_at_most_a_fifth_to_a_purge() {
     let large = purged_bytes(40_000);
     assert!(small < 2 * FILE_BYTES, "{small}");
     assert!(large <= small + small / 5, "{large} after {small}");
+}
+
+#[test]
+fn a_purge_leaves_the_files_between_an_entitys_kinds_of_keys() {
+    let purged_bytes = |rows: i64| {
+        let directory = TempDir::new().unwrap();
+        let db = open(&directory);
+        let group = db.group(GROUP);
+        let history = |entity, at| Key::history_from(EntityKey::integer(entity), VIEW, at);
+        let mut changes = vec![clock(1, None)];
+        for entity in 0..rows {
+            let text = Digest::of(&entity.to_be_bytes()).to_string();
+            changes.push(put(
+                history(entity, Timestamp::default()),
+                if entity == 7 { SECRET } else { &text },
+            ));
+        }
+        apply(&group, changes, "1");
+        group.compact(1).unwrap();
+        group.reclaim(None).unwrap();
+        let changes = vec![
+            clock(2, None),
+            Change::DeleteRange(history(7, Timestamp::MAX), history(7, Timestamp::MIN)),
+            Change::Delete(Key::Replacement(EntityKey::integer(7), VIEW)),
+        ];
+        apply(&group, changes, "2");
+        let bytes = group.compact(2).unwrap();
+        assert!(wait_until_removed(directory.path(), SECRET));
+        bytes
+    };
+    let small = purged_bytes(4_000);
+    let large = purged_bytes(40_000);
+    assert!(large <= 3 * FILE_BYTES, "{large} after {small}");
 }
 
 #[test]

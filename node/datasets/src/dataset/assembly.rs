@@ -208,12 +208,13 @@ pub(super) async fn row_bytes(build: Build<'_>, part: &DatasetPart) -> Result<u6
 /// The sizes of the partitions of a part for which `rows` examples were found.
 fn partitions(part: &DatasetPart, rows: u64) -> Result<Vec<u64>, Failure> {
     match part.partition_rows {
-        Some(size) if rows > 0 => Ok((0..rows)
+        // An erasure may have emptied the part. The build then checks the total.
+        Some(size) => Ok((0..rows)
             .step_by(size as usize)
             .map(|first| size.min(rows - first))
             .collect()),
         None if rows > 0 => Ok(partition_sizes(rows.min(part.rows))),
-        _ => Err(examples_vanished()),
+        None => Err(examples_vanished()),
     }
 }
 

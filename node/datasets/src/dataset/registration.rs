@@ -253,7 +253,7 @@ pub(super) fn withdrawn(name: &str, version: u64) -> Failure {
     Failure::Rejected(Rejection::WrongState {
         kind: "dataset".to_owned(),
         name: format!("{name} version {version}"),
-        state: "withdrawn, because entities were erased while it was built".to_owned(),
+        state: super::WITHDRAWN.to_owned(),
         hint: "build it again".to_owned(),
     })
 }

@@ -13,7 +13,7 @@ use covey_storage::GroupView;
 use futures::future::join_all;
 
 use super::usage::UsageRecorder;
-use super::{Query, READING, Reply, ViewRead, execute_query, ownership};
+use super::{Query, READING, Reply, Search, ViewRead, execute_query, ownership, traces};
 
 /// Queries for at most this many rows in total run inline, because a thread handoff would take longer.
 pub(super) const INLINE_ROWS_MAX: usize = 16;
@@ -93,11 +93,17 @@ async fn read_parallel(
             // Online requests must not queue behind jobs, and training set builds are jobs.
             let is_job = batch.iter().any(|(_, hosted)| hosted.through.is_some());
             let usage = usage.clone();
+            let ctx_of_work = batch
+                .iter()
+                .any(|(_, it)| it.search().is_some())
+                .then(|| ctx.clone());
             let work = move || {
                 let reserve = |bytes| caller.reserve(&budget, READING, bytes).map_err(Fault::from);
-                let replies = batch
-                    .into_iter()
-                    .map(|(index, hosted)| (index, hosted.execute(&hosted.view.session(), &reserve, &usage)));
+                let execute = |hosted: &LocalQuery| match ctx_of_work.as_ref().zip(hosted.search()) {
+                    Some((ctx, search)) => hosted.execute_search(ctx, search),
+                    None => hosted.execute(&hosted.view.session(), &reserve, &usage),
+                };
+                let replies = batch.into_iter().map(|(index, hosted)| (index, execute(&hosted)));
                 replies.collect::<Vec<_>>()
             };
             async move {
@@ -121,6 +127,20 @@ impl LocalQuery {
         let is_plain =
             matches!(&*self.query, Query::Vectors(reads) if !reads.iter().any(ViewRead::has_windows));
         (is_plain && self.through.is_none()).then(|| self.query.reply_bytes())
+    }
+
+    fn search(&self) -> Option<&Search> {
+        match &*self.query {
+            Query::Traces(search) => Some(search),
+            _ => None,
+        }
+    }
+
+    /// Unlike other queries, an erasure's search may write the replica's value index.
+    fn execute_search(&self, ctx: &Context, search: &Search) -> Result<Reply, Failure> {
+        let state = ctx.groups.statedb().group(self.view.group());
+        let found = traces::indexed::search(&state, &self.view, search, &ctx.metrics.maintenance)?;
+        Ok(Reply::Traces(found))
     }
 
     fn execute(

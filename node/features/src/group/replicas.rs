@@ -44,6 +44,10 @@ pub async fn run_queries(
             .await?;
     }
     usage::UsageRecorder::new(ctx).record_requests(queries.iter().map(|(.., query)| query));
+    if caller.maintenance().is_some() {
+        let rows = queries.iter().filter_map(|(.., query)| query.rows());
+        ctx.groups.count_scanned(caller, rows.sum());
+    }
     let queries: Vec<GroupQuery> = queries
         .into_iter()
         .map(|(group, bounds, query)| (group, bounds, Arc::new(query)))

@@ -4,33 +4,42 @@
 
 mod copies;
 mod events;
+pub(super) mod indexed;
 mod raw_keys;
+mod receipts;
 mod suppressed;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
+use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
+use covey_runtime::context::Context;
+use covey_runtime::error::Failure;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
+pub use covey_state::governance::erasure::index::{key_text, key_to_string, value_texts};
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, PredictionLogPosition};
-use covey_state::machine::output::CommandOutput;
+use covey_state::rows::suppression::Suppression;
+
 use covey_state::monitoring::prediction_log::{ServedColumn, ServedRows};
 use covey_state::record::DeadLetter;
 use covey_state::row::{Columns, RowVersion};
 use covey_state::serving::receipt::key_digest;
 use covey_state::serving::retrieval::POSITION_COLUMN;
-use covey_state::{Fault, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId};
+use covey_state::{
+    ClusterFeature, Digest, Fault, GroupId, Key, Record, RequestId, StateReader, Timestamp, Value, ViewId,
+};
 use serde::{Deserialize, Serialize};
 
-pub use self::copies::{FeatureValues, MissingValues, ValueScan, value_texts};
+pub use self::copies::{FeatureValues, MissingValues, ValueScan};
 pub use self::events::{EventMatches, EventScan};
 pub use self::suppressed::{KeyLayout, KeyMatches, KeyScan};
+use super::{Bounds, Query, Reply, run_query};
 
 /// The number of predictions scanned per reply.
 const PREDICTIONS_PER_PAGE: usize = 200_000;
-/// The number of cached responses scanned per reply.
-const RESPONSES_PER_PAGE: usize = 200_000;
 
 /// Join keys of entities, as strings, each in the same order.
 pub(super) type KeyStrings = BTreeSet<Vec<String>>;
@@ -125,6 +134,29 @@ pub enum Search {
         /// The position where the previous page ended.
         after: PredictionLogPosition,
     },
+    /// Another search, through the value index if that can narrow it. Needs cluster version 5.
+    Indexed(Box<Search>),
+    /// Like [`Self::LoggedEvents`], for events with these IDs. Needs cluster version 5.
+    LoggedEventIds {
+        stream: String,
+        names: Vec<String>,
+        ids: KeyStrings,
+        after: PredictionLogPosition,
+    },
+    /// Like [`Self::Receipts`], for those with one of these values in an output. Needs cluster version 5.
+    ReceiptCopies {
+        digests: BTreeSet<u64>,
+        /// See [`value_texts`].
+        values: BTreeSet<String>,
+        from: (Timestamp, RequestId),
+    },
+    /// The entries of the suppression list whose revision is after `after`, at least those up to `until`. Needs cluster version 5.
+    SuppressionChanges {
+        after: Timestamp,
+        until: Timestamp,
+        /// The entry at which the page begins.
+        from: Digest,
+    },
 }
 
 /// A search result. The variant matches the search.
@@ -156,23 +188,39 @@ pub enum TraceMatches {
     Events(EventMatches),
     /// See [`Search::MissingValues`].
     MissingValues(MissingValues),
+    /// See [`Search::Indexed`]: the replica has built more of its index. Repeat the search.
+    Indexing,
+    /// See [`Search::SuppressionChanges`].
+    SuppressionChanges {
+        /// At most [`ERASURE_BATCH_MAX`].
+        found: Vec<(Digest, Suppression)>,
+        /// Where to resume; `None` at the end.
+        next: Option<Digest>,
+    },
 }
 
-/// The string form in which a join key value is compared.
-pub fn key_to_string(value: &Value) -> String {
-    match value {
-        Value::String(text) => text.clone(),
-        other => other.to_string(),
-    }
-}
-
-/// Like [`key_to_string`] for a value that need not have the key's type; `None` if it cannot be a join key.
-pub fn key_text(value: &Value) -> Option<String> {
-    match value {
-        // Clients may send integers as floats, and models read them as such.
-        Value::Float64(number) => (number.fract() == 0.0).then(|| format!("{number:.0}")),
-        Value::Null => None,
-        other => Some(key_to_string(other)),
+/// Searches a group with linearizable consistency, through its value index once all nodes have one.
+pub async fn run_search(
+    ctx: &Context,
+    caller: &Caller,
+    group: GroupId,
+    search: Search,
+) -> Result<TraceMatches, Failure> {
+    let has_index = ctx
+        .control
+        .current()
+        .version()
+        .supports(ClusterFeature::TargetedErasure);
+    let search = if has_index { Search::Indexed(Box::new(search)) } else { search };
+    loop {
+        let bounds = Bounds::fresh(Consistency::Linearizable);
+        // Memory for a page from another node is released after the page has been read.
+        let step = &caller.attempt();
+        match run_query(ctx, step, group, bounds, Query::Traces(search.clone())).await? {
+            (Reply::Traces(TraceMatches::Indexing), _) => {}
+            (Reply::Traces(found), _) => return Ok(found),
+            _ => return Err(Failure::internal("searching a group", "unexpected response type")),
+        }
     }
 }
 
@@ -217,7 +265,18 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
         Search::Outcomes { deployment, ids } => {
             outcomes(group, deployment, limit, ids).map(TraceMatches::Outcomes)
         }
-        Search::Receipts { digests, from } => receipts(group, digests, from),
+        Search::Receipts { digests, from } => {
+            receipts::find(group, from, |it| !it.key_digests.is_disjoint(digests))
+        }
+        Search::ReceiptCopies {
+            digests,
+            values,
+            from,
+        } => receipts::find(group, from, |it| {
+            !it.key_digests.is_disjoint(digests) && receipts::has_output(it, values)
+        }),
+        Search::SuppressionChanges { after, from, .. } => suppression_changes(group, *after, *from),
+        Search::Indexed(search) => find_up_to(group, search, limit),
         Search::UnmatchedLetters { view, keys } => {
             let is_unmatched = |letter: &DeadLetter| {
                 letter.row.key.iter().any(Value::is_null) && !is_letter_of(letter, keys)
@@ -240,17 +299,16 @@ fn find_up_to(group: &dyn StateReader, search: &Search, limit: usize) -> Result<
             names,
             digests,
             after,
-        } => predictions(group, after, |rows| {
-            let is_match = |row: &usize| {
-                logged_events(rows, *row, stream, names)
-                    .iter()
-                    .any(|it| digests.contains(it))
-            };
-            (0..rows.len())
-                .filter(is_match)
-                .map(|row| rows.ids[row].clone())
-                .collect()
-        }),
+        } => predictions(group, after, |rows| ids_of_events(rows, stream, names, digests)),
+        Search::LoggedEventIds {
+            stream,
+            names,
+            ids,
+            after,
+        } => {
+            let digests = event_digests(stream, ids);
+            predictions(group, after, |rows| ids_of_events(rows, stream, names, &digests))
+        }
         Search::MissingValues(scan) => scan.run(group).map(TraceMatches::MissingValues),
         Search::LoggedCopies { copies, after } => {
             predictions(group, after, |rows| copies::ids_with_copies(rows, copies))
@@ -268,6 +326,8 @@ fn into_count(found: TraceMatches) -> TraceMatches {
         | TraceMatches::Receipts { .. }
         | TraceMatches::Events(_)
         | TraceMatches::MissingValues(_)
+        | TraceMatches::Indexing
+        | TraceMatches::SuppressionChanges { .. }
         | TraceMatches::Suppressed(_) => found,
     }
 }
@@ -395,34 +455,48 @@ fn ids_with_values(
     ids
 }
 
-fn receipts(
-    group: &dyn StateReader,
+fn event_digests(stream: &str, ids: &KeyStrings) -> BTreeSet<u64> {
+    ids.iter().map(|id| key_digest(stream, id)).collect()
+}
+
+/// The ids of the predictions that may be for events with these digests.
+fn ids_of_events(
+    rows: &ServedRows,
+    stream: &str,
+    names: &[String],
     digests: &BTreeSet<u64>,
-    from: &(Timestamp, RequestId),
+) -> BTreeSet<String> {
+    let is_match = |row: &usize| {
+        let events = logged_events(rows, *row, stream, names);
+        events.iter().any(|it| digests.contains(it))
+    };
+    (0..rows.len())
+        .filter(is_match)
+        .map(|row| rows.ids[row].clone())
+        .collect()
+}
+
+fn suppression_changes(
+    group: &dyn StateReader,
+    after: Timestamp,
+    from: Digest,
 ) -> Result<TraceMatches, Fault> {
-    let mut found: BTreeMap<String, BTreeSet<(Timestamp, u128)>> = BTreeMap::new();
+    let mut found = Vec::new();
     let mut next = None;
-    let mut scanned = 0;
-    let mut matched = 0;
-    group.scan_borrowed(&Key::Response(from.0, from.1.clone()), &mut |key, record| {
-        let (Key::Response(bucket, id), Record::CachedResponse(cached)) = (key, record) else {
+    group.scan_borrowed(&Key::Suppression(from), &mut |key, record| {
+        let (Key::Suppression(hash), Record::Suppression(entry)) = (key, record) else {
             return ControlFlow::Break(());
         };
-        if scanned == RESPONSES_PER_PAGE || matched == ERASURE_BATCH_MAX {
-            next = Some((*bucket, id.clone()));
+        if found.len() == ERASURE_BATCH_MAX {
+            next = Some(*hash);
             return ControlFlow::Break(());
         }
-        scanned += 1;
-        if let (RequestId::Unique(id, _), Ok(CommandOutput::Receipt(receipt))) = (id, &cached.outcome)
-            && !receipt.key_digests.is_disjoint(digests)
-        {
-            let receipts = found.entry(receipt.deployment.clone()).or_default();
-            receipts.insert((*bucket, *id));
-            matched += 1;
+        if entry.revision > after {
+            found.push((*hash, *entry));
         }
         ControlFlow::Continue(())
     })?;
-    Ok(TraceMatches::Receipts { found, next })
+    Ok(TraceMatches::SuppressionChanges { found, next })
 }
 
 fn outcomes(
@@ -478,13 +552,6 @@ mod tests {
         };
         let expected = TraceMatches::DeadLetters([(rejected, 0)].into());
         assert_eq!(find(&replay.group, &letters).unwrap(), expected);
-    }
-
-    #[test]
-    fn null_is_no_key_and_a_whole_float_is_an_integer() {
-        assert_eq!(key_text(&Value::Null), None);
-        assert_eq!(key_text(&Value::Float64(7.5)), None);
-        assert_eq!(key_text(&Value::Float64(7.0)), key_text(&Value::Int64(7)));
     }
 
     #[test]

@@ -9,9 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use covey_cluster::Consistency;
+use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{GroupWalk, same_kind};
+use covey_runtime::metrics::Maintenance;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::load::{CLEAR_BATCH_MAX, LoadCommand};
 use covey_state::entity::EntityKey;
@@ -20,7 +22,7 @@ use covey_state::time_span::{DAY, SECOND};
 use covey_state::{ClusterFeature, Command, GroupId, Key, ViewId};
 use futures::future::BoxFuture;
 
-use super::{abandon, broadcast, commit_step, internal_caller};
+use super::{abandon, commit_step};
 
 /// How often to check for work.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -95,11 +97,11 @@ async fn purge(ctx: &Context, deleted: &InstalledView) -> Result<(), Failure> {
 
 /// Deletes all rows under one of a view's ids.
 async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(), Failure> {
-    broadcast(ctx, view, &Command::Load(LoadCommand::Close(id))).await?;
+    broadcast(ctx, view, LoadCommand::Close(id)).await?;
     if drops_rows(ctx) {
-        return broadcast(ctx, view, &Command::Load(LoadCommand::Drop(id))).await;
+        return broadcast(ctx, view, LoadCommand::Drop(id)).await;
     }
-    broadcast(ctx, view, &Command::Load(LoadCommand::Clear(id, Vec::new()))).await?;
+    broadcast(ctx, view, LoadCommand::Clear(id, Vec::new())).await?;
     for root in view.span.roots() {
         let mut walk = GroupWalk::new(root);
         while let Some(group) = walk.current() {
@@ -113,6 +115,17 @@ async fn clear_id(ctx: &Context, view: &InstalledView, id: ViewId) -> Result<(),
         }
     }
     Ok(())
+}
+
+async fn broadcast(ctx: &Context, view: &InstalledView, step: LoadCommand) -> Result<(), Failure> {
+    let command = Command::Load(step);
+    ctx.groups
+        .broadcast(&internal_caller(), view.span, &command)
+        .await
+}
+
+fn internal_caller() -> Caller {
+    super::internal_caller().for_maintenance(Maintenance::Cleanup)
 }
 
 fn drops_rows(ctx: &Context) -> bool {

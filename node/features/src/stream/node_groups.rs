@@ -6,6 +6,7 @@ use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::metrics::Maintenance;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::last_copies::EventCopy;
@@ -35,6 +36,11 @@ impl NodeGroups {
         Self::new(ctx, Caller::internal("streams"))
     }
 
+    /// The same, whose work is counted as that of an operation.
+    pub(super) fn for_maintenance(ctx: &Context, operation: impl Into<Option<Maintenance>>) -> Self {
+        Self::new(ctx, Caller::internal("streams").for_maintenance(operation))
+    }
+
     /// The same with another deadline.
     pub(super) const fn until(mut self, deadline: Instant) -> Self {
         self.caller.deadline = deadline;
@@ -54,7 +60,7 @@ impl NodeGroups {
 
 impl Groups for NodeGroups {
     fn renewed(&self) -> Box<dyn Groups> {
-        Box::new(Self::internal(&self.ctx))
+        Box::new(Self::for_maintenance(&self.ctx, self.caller.maintenance()))
     }
 
     fn deadline(&self) -> Instant {

@@ -8,6 +8,8 @@ use covey_state::topology::skip::skip_command;
 use super::{Facts, Group, finding, summarize_names};
 
 const CLUSTER: (&str, &str) = ("replicas", "cluster");
+/// The size of the largest supported group. Its snapshot takes 17 minutes.
+const GROUP_GIB_MAX: u64 = 32;
 
 /// Findings are aggregated across groups, because one node outage affects many of them.
 pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
@@ -16,6 +18,7 @@ pub(super) fn examine(facts: &Facts) -> Vec<Finding> {
         broken(facts),
         behind(facts),
         too_few_nodes(facts),
+        too_large(facts),
     ];
     found.into_iter().flatten().collect()
 }
@@ -76,6 +79,14 @@ fn behind(facts: &Facts) -> Option<Finding> {
     Some(finding(Severity::Warning, CLUSTER, what, next))
 }
 
+fn too_large(facts: &Facts) -> Option<Finding> {
+    let names = matching_groups(facts, |group| group.bytes > GROUP_GIB_MAX << 30)?;
+    let what =
+        format!("larger than the supported {GROUP_GIB_MAX} GiB, so a lost replica returns slowly: {names}");
+    let next = "`covey namespace auto-split NAME --size-mib 16384` keeps a namespace's groups below that";
+    Some(finding(Severity::Warning, CLUSTER, what, next))
+}
+
 fn too_few_nodes(facts: &Facts) -> Option<Finding> {
     let nodes = facts.nodes.iter();
     let active = nodes
@@ -109,6 +120,7 @@ mod tests {
                 id: GroupId::new(4),
                 members,
                 broken: broken.iter().map(|&node| node.to_owned()).collect(),
+                bytes: 32 << 30,
             }],
             ..Facts::default()
         }
@@ -130,6 +142,18 @@ mod tests {
                 "{found:?}"
             );
         }
+    }
+
+    #[test]
+    fn a_group_above_32_gib_is_a_warning() {
+        let mut facts = facts((3, Some(3)), &[]);
+        facts.groups[0].bytes += 1;
+        let found = examine(&facts);
+        assert_eq!(found.len(), 1, "{found:?}");
+        assert!(
+            found[0].what.contains("32 GiB") && found[0].what.contains("g4"),
+            "{found:?}"
+        );
     }
 
     #[test]

@@ -6,27 +6,35 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_datasets::dataset::row_search::RowFilter;
-use covey_features::group::{FeatureValues, Search, TraceMatches, ValueScan, value_texts};
+use covey_features::group::{FeatureValues, Search, TraceMatches, ValueScan, key_text, value_texts};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
+use covey_state::access::ObjectKind;
 use covey_state::access::project::project_of;
 use covey_state::catalog::revision::ServiceRevision;
-use covey_state::catalog::stream::Field;
+use covey_state::catalog::stream::{Field, derived};
 use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::governance::erasure::kinds::WindowValue;
+use covey_state::serving::receipt::key_digest;
 use covey_state::{GroupId, Value};
 use futures::future::try_join_all;
 
 use super::event_log::ErasedEvents;
 use super::records::{find, unexpected_response};
-use super::{Run, streams};
+use super::{Report, Run, streams};
 
 /// Values by the field of a stream.
 type FieldValues = Vec<(Field, BTreeSet<String>)>;
 
 /// The erased values that the features of each service may have, in any of its revisions.
 #[derive(Default)]
-pub(super) struct Copies(BTreeMap<String, FeatureValues>);
+pub(super) struct Copies {
+    by_service: BTreeMap<String, FeatureValues>,
+    /// The services with a transformation that reads one of the values.
+    computing: BTreeSet<String>,
+    /// The digests of the entities whose windows had the events.
+    holders: BTreeSet<u64>,
+}
 
 impl Copies {
     /// Call it before the events are erased.
@@ -49,32 +57,63 @@ impl Copies {
             let values = erased_values(run, stream, events, values_of(events, fields)).await?;
             for (service, name, field) in features {
                 if let Some((_, texts)) = values.iter().find(|(it, _)| *it == field) {
-                    let known = all.0.entry(service.clone()).or_default();
+                    let known = all.by_service.entry(service.clone()).or_default();
                     known.entry(name).or_default().extend(texts.iter().cloned());
                 }
+            }
+            all.holders.extend(holders_of(run, stream, events));
+        }
+        for (definitions, _) in &run.lineage.services {
+            let service = &definitions.service;
+            let copied = all.by_service.get(&service.name);
+            let mut computed = service.transformations.iter();
+            if copied.is_some_and(|copied| computed.any(|it| copied.contains_key(&it.name))) {
+                all.computing.insert(service.name.clone());
             }
         }
         Ok(all)
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_service.is_empty()
+    }
+
+    pub(super) const fn holders(&self) -> &BTreeSet<u64> {
+        &self.holders
+    }
+
+    /// The values of all features.
+    pub(super) fn values(&self) -> BTreeSet<String> {
+        let features = self.by_service.values().flat_map(BTreeMap::values);
+        features.flatten().cloned().collect()
+    }
+
+    /// Reports the transformations that may have turned a copy into another value, which no search recognizes.
+    pub(super) fn report_computed(&self, run: &Run<'_>, report: &mut Report) {
+        for service in &self.computing {
+            report.unsearched.add(run, (ObjectKind::Service, service), |name| {
+                format!(
+                    "values that transformations of service `{name}` have computed from their events for other entities, in files and \
+                     logs that lack the inputs"
+                )
+            });
+        }
     }
 
     /// Whether the features of a service may have an erased value.
     pub(super) fn reach(&self, service: &str) -> bool {
-        self.0.contains_key(service)
+        self.by_service.contains_key(service)
     }
 
     /// Together, these select the rows with a copy in a file of a service's features.
     pub(super) fn of_service(&self, service: &str) -> Vec<RowFilter> {
-        self.0.get(service).map(filters).unwrap_or_default()
+        self.by_service.get(service).map(filters).unwrap_or_default()
     }
 
     /// The values of all services, by project.
     pub(super) fn by_project(&self) -> BTreeMap<&str, FeatureValues> {
         let mut projects = BTreeMap::<&str, FeatureValues>::new();
-        for (service, features) in &self.0 {
+        for (service, features) in &self.by_service {
             let known = projects.entry(project_of(service)).or_default();
             for (name, texts) in features {
                 known
@@ -95,6 +134,23 @@ impl Copies {
 fn filters(features: &FeatureValues) -> Vec<RowFilter> {
     let filter = |(name, texts): (&String, &BTreeSet<String>)| RowFilter::with_element(name, texts);
     features.iter().map(filter).collect()
+}
+
+/// The digests of the entities under which the stream's views have the events.
+fn holders_of(run: &Run<'_>, stream: &InstalledView, events: &ErasedEvents) -> BTreeSet<u64> {
+    let mut digests = BTreeSet::new();
+    for view in derived(run.catalog.views.values(), &stream.definition.name) {
+        let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
+        let Some(fields) = stream.key_fields(&names) else {
+            continue;
+        };
+        for (id, values) in &events.rows {
+            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+            let key: Option<Vec<String>> = fields.iter().map(|it| key_text(it.value(&id, values))).collect();
+            digests.extend(key.map(|key| key_digest(&view.definition.entity, &key)));
+        }
+    }
+    digests
 }
 
 /// The features of a service that can repeat a value of an erased event for another entity, each with the stream's field.

@@ -29,6 +29,8 @@ const SEARCHED_MAX: usize = 100_000;
 
 #[derive(Default)]
 struct Event {
+    /// Its join keys as strings.
+    id: Vec<String>,
     /// The event times of its erased versions.
     times: BTreeSet<Timestamp>,
     /// Whether all its versions are erased.
@@ -89,6 +91,7 @@ impl ErasedEvents {
         }
         let id = key_strings(id);
         let event = self.events.entry(key_digest(&self.stream, &id)).or_default();
+        event.id.clone_from(&id);
         event.times.extend(time);
         if is_whole {
             event.is_whole = true;
@@ -109,15 +112,28 @@ impl ErasedEvents {
         group: GroupId,
         all: &mut Predictions,
     ) -> Result<(), Failure> {
-        let digests: Vec<u64> = self.events.keys().copied().collect();
-        for batch in digests.chunks(SEARCHED_MAX) {
+        let events: Vec<(&u64, &Event)> = self.events.iter().collect();
+        for batch in events.chunks(SEARCHED_MAX) {
             let mut page = Some(PredictionLogPosition::first());
             while let Some(after) = page {
-                let search = Search::LoggedEvents {
-                    stream: self.stream.clone(),
-                    names: self.names.clone(),
-                    digests: batch.iter().copied().collect(),
-                    after,
+                let stream = self.stream.clone();
+                let names = self.names.clone();
+                let search = if run.is_targeted() {
+                    let ids = batch.iter().map(|(_, event)| event.id.clone()).collect();
+                    Search::LoggedEventIds {
+                        stream,
+                        names,
+                        ids,
+                        after,
+                    }
+                } else {
+                    let digests = batch.iter().map(|(digest, _)| **digest).collect();
+                    Search::LoggedEvents {
+                        stream,
+                        names,
+                        digests,
+                        after,
+                    }
                 };
                 let TraceMatches::Predictions { found, next } = records::find(run, group, search).await?
                 else {

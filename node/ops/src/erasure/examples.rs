@@ -10,8 +10,8 @@ use covey_state::catalog::InstalledView;
 use covey_state::jobs::dataset::{DatasetManifest, Spine};
 use covey_state::{GroupId, Timestamp, Value};
 
-use super::Run;
 use super::target::{KeyStrings, key_strings};
+use super::{Run, streams};
 
 /// The maximum number of examples that are identified in one training set.
 const EXAMPLES_MAX: usize = 250_000;
@@ -84,6 +84,13 @@ pub(super) async fn search(
         // Their rows of the spine view are erased already.
         return Ok(Examples::unknown("it masks their join key"));
     }
+    if let Some(filter) = erased_events(run, names, manifest, current) {
+        return Ok(Examples {
+            filter,
+            is_inseparable: false,
+            doubt: retention_doubt(view),
+        });
+    }
     let page = SpinePage {
         view: view.id,
         timestamp: timestamp.and_then(|name| Some(view.column(name)?.0)),
@@ -100,11 +107,47 @@ pub(super) async fn search(
     Ok(Examples {
         filter: (!is_inseparable && !found.is_empty()).then(|| RowFilter::with_values(&names, found)),
         is_inseparable,
-        doubt: view
-            .definition
-            .retention_micros
-            .map(|_| "its spine view has limited retention"),
+        doubt: retention_doubt(view),
     })
+}
+
+fn retention_doubt(view: &InstalledView) -> Option<&'static str> {
+    let retention = view.definition.retention_micros;
+    retention.map(|_| "its spine view has limited retention")
+}
+
+/// Selects the examples by their IDs, without a scan, if they are events that the erasure has found and erases as a whole. The inner
+/// `None` means that there are none.
+#[allow(
+    clippy::option_option,
+    reason = "the outer one tells whether the result is known"
+)]
+fn erased_events(
+    run: &Run<'_>,
+    names: &[String],
+    manifest: &DatasetManifest,
+    spine: &InstalledView,
+) -> Option<Option<RowFilter>> {
+    let are_events = spine.definition.stores_stream() && matches!(manifest.spec.spine, Spine::View { .. });
+    let has_ids = spine
+        .join_keys
+        .iter()
+        .all(|key| !manifest.masked.contains(&key.name));
+    // An import keeps the later events.
+    let has_searched = run.is_targeted() && !run.is_repetition && streams::covers(run, spine);
+    if !(are_events
+        && has_ids
+        && has_searched
+        && names == run.target.names
+        && run.caller.skipped().is_empty())
+    {
+        return None;
+    }
+    let Some(events) = run.events.iter().find(|it| it.stream == spine.definition.name) else {
+        return Some(None);
+    };
+    let are_whole = events.rows.iter().all(|(id, _)| events.whole.contains(id));
+    (are_whole && events.whole.len() <= EXAMPLES_MAX).then(|| Some(events.filter()))
 }
 
 /// The [`identity`] of each example of the entities. The scan ends once there are more than [`EXAMPLES_MAX`].
@@ -124,6 +167,7 @@ async fn scan(
             let Some(page) = pages.next_rows(run.ctx, step).await? else {
                 break;
             };
+            run.ctx.groups.count_scanned(run.caller, page.rows.len());
             for row in &page.rows {
                 if is_match(run, row, sources) {
                     found.insert(identity(row, positions));

@@ -19,7 +19,7 @@ pub(super) async fn report_others(
         let set = sets.get(&(job.spec.dataset.clone(), job.spec.dataset_version));
         if job.spec.is_training() && !job.state.is_final() && set.is_some_and(|set| *set != Finding::Absent) {
             report.left.add(run, subject, |id| {
-                format!("training job `{id}`, which is still running on a training set that may hold them: cancel it")
+                format!("training job `{id}`, which is still running on a training set that may hold them: cancel it, or its files stay until it ends")
             });
         }
         if job.spec.run.is_some() && run.lineage.reaches(run.project_of(ObjectKind::Job, &job.id)) {

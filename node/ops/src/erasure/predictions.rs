@@ -19,8 +19,8 @@ use covey_state::registry::VersionSpec;
 use covey_state::serving::outputs::parse_logged_name;
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{GroupId, Key, Record};
-use futures::future::try_join_all;
 
+use super::concurrency::concurrently;
 use super::lineage::{Aliases, KeyColumns, has_key, selection_of};
 use super::records::{count, find, purge_ancestors, unexpected_response};
 use super::{Report, Run};
@@ -30,53 +30,26 @@ pub(super) type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
 
 /// Erases the predictions, and reports those that may be the entities'. Returns the deployments in which only the events found some.
 pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<BTreeSet<String>, Failure> {
-    let events = &run.events;
-    let groups = log_groups(run).await?;
-    let searches = groups.iter().map(async |group| {
-        let mut places = candidates(run, *group).await?;
-        for stream in events {
-            stream.add_candidates(run, *group, &mut places).await?;
-        }
-        Ok::<_, Failure>((*group, places))
-    });
-    let candidates = try_join_all(searches).await?;
+    let mut parts = Vec::new();
+    let shared = &*report;
+    for group in log_groups(run).await? {
+        parts.push(async move {
+            let (found, remarks) = search(run, group).await?;
+            erase_in_group(run, group, found, shared).await?;
+            Ok(remarks)
+        });
+    }
     let mut doubtful: BTreeMap<String, usize> = BTreeMap::new();
     let mut by_events = BTreeSet::new();
     let mut same_ids = BTreeMap::<String, BTreeSet<String>>::new();
-    for (group, places) in candidates {
-        let mut found = Predictions::new();
-        for (place, mentioned) in places {
-            let record = run
-                .ctx
-                .groups
-                .get(run.caller, group, place.key(), Consistency::Linearizable);
-            let Some(Record::Served(rows)) = record.await? else {
-                continue;
-            };
-            let (mut ids, others) = classify(run, &place.deployment, &rows, mentioned);
-            let mut unsure = BTreeSet::<String>::new();
-            for stream in events {
-                let (certain, possible) = stream.classify(run, &place.deployment, &rows);
-                if !certain.is_subset(&ids) {
-                    by_events.insert(place.deployment.clone());
-                }
-                ids.extend(certain);
-                unsure.extend(possible);
-            }
-            for id in unsure.difference(&ids) {
-                same_ids
-                    .entry(place.deployment.clone())
-                    .or_default()
-                    .insert(id.clone());
-            }
-            if others > 0 {
-                *doubtful.entry(place.deployment.clone()).or_default() += others;
-            }
-            if !ids.is_empty() {
-                found.insert(place, ids);
-            }
+    for remarks in concurrently(parts).await? {
+        by_events.extend(remarks.by_events);
+        for (deployment, count) in remarks.doubtful {
+            *doubtful.entry(deployment).or_default() += count;
         }
-        erase_in_group(run, group, found, report).await?;
+        for (deployment, id) in remarks.same_ids {
+            same_ids.entry(deployment).or_default().insert(id);
+        }
     }
     for (deployment, count) in doubtful {
         report.left.add(run, (ObjectKind::Deployment, &deployment), |name| {
@@ -95,15 +68,68 @@ pub(super) async fn erase(run: &Run<'_>, report: &mut Report) -> Result<BTreeSet
     Ok(by_events)
 }
 
-/// Erases the predictions of other entities whose features have a copy of an erased value.
-pub(super) async fn erase_copies(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
-    for (project, values) in run.copies.by_project() {
-        let groups = log_groups(run).await?;
-        let searches = groups.iter().map(|group| find_copies(run, *group, &values));
-        for (group, mut found) in groups.iter().zip(try_join_all(searches).await?) {
-            found.retain(|place, _| project_of(&place.deployment) == project);
-            erase_in_group(run, *group, found, report).await?;
+/// What a search says about deployments besides the predictions to erase.
+#[derive(Default)]
+struct Remarks {
+    /// The numbers of predictions with a key in a column that the lineage does not explain.
+    doubtful: Vec<(String, usize)>,
+    /// Those in which only the events found some predictions.
+    by_events: BTreeSet<String>,
+    /// The predictions with the ID of an erased event, but another time.
+    same_ids: Vec<(String, String)>,
+}
+
+/// The entities' predictions in a group.
+async fn search(run: &Run<'_>, group: GroupId) -> Result<(Predictions, Remarks), Failure> {
+    let mut places = candidates(run, group).await?;
+    for stream in &run.events {
+        stream.add_candidates(run, group, &mut places).await?;
+    }
+    let mut found = Predictions::new();
+    let mut remarks = Remarks::default();
+    for (place, mentioned) in places {
+        let groups = &run.ctx.groups;
+        let record = groups.get(run.caller, group, place.key(), Consistency::Linearizable);
+        let Some(Record::Served(rows)) = record.await? else {
+            continue;
+        };
+        let deployment = &place.deployment;
+        let (mut ids, others) = classify(run, deployment, &rows, mentioned);
+        let mut unsure = BTreeSet::<String>::new();
+        for stream in &run.events {
+            let (certain, possible) = stream.classify(run, deployment, &rows);
+            if !certain.is_subset(&ids) {
+                remarks.by_events.insert(deployment.clone());
+            }
+            ids.extend(certain);
+            unsure.extend(possible);
         }
+        for id in unsure.difference(&ids) {
+            remarks.same_ids.push((deployment.clone(), id.clone()));
+        }
+        if others > 0 {
+            remarks.doubtful.push((deployment.clone(), others));
+        }
+        if !ids.is_empty() {
+            found.insert(place, ids);
+        }
+    }
+    Ok((found, remarks))
+}
+
+/// Erases the predictions of other entities whose features have a copy of an erased value.
+pub(super) async fn erase_copies(run: &Run<'_>, report: &Report) -> Result<(), Failure> {
+    for (project, values) in run.copies.by_project() {
+        let values = &values;
+        let mut parts = Vec::new();
+        for group in log_groups(run).await? {
+            parts.push(async move {
+                let mut found = find_copies(run, group, values).await?;
+                found.retain(|place, _| project_of(&place.deployment) == project);
+                erase_in_group(run, group, found, report).await
+            });
+        }
+        concurrently(parts).await?;
     }
     Ok(())
 }
@@ -315,7 +341,7 @@ async fn erase_in_group(
     run: &Run<'_>,
     group: GroupId,
     found: Predictions,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let mut by_deployment: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for (place, ids) in &found {
@@ -336,18 +362,23 @@ async fn erase_in_group(
         erase_outcomes(run, group, name, ids, report).await?;
         pairs.push(count_pairs(run, name, ids).await?);
     }
+    let mut parts = Vec::new();
     for (place, ids) in found {
-        let name = place.deployment.clone();
-        let subject = (ObjectKind::Deployment, name.as_str());
-        let erasure = Erasure::Predictions { place, ids };
-        // The home group has the score pairs.
-        let home = run.ctx.groups.group_of_name(&name);
-        if home != group {
-            report.propose(run, home, subject, erasure.clone()).await?;
-        }
-        let count = report.propose(run, group, subject, erasure).await?;
-        report.record(run, "predictions", subject, count);
+        parts.push(async move {
+            let name = place.deployment.clone();
+            let subject = (ObjectKind::Deployment, name.as_str());
+            let erasure = Erasure::Predictions { place, ids };
+            // The home group has the score pairs.
+            let home = run.ctx.groups.group_of_name(&name);
+            if home != group {
+                report.propose(run, home, subject, erasure.clone()).await?;
+            }
+            let count = report.propose(run, group, subject, erasure).await?;
+            report.record(run, "predictions", subject, count);
+            Ok(())
+        });
     }
+    concurrently(parts).await?;
     for ((name, ids), pairs) in by_deployment.iter().zip(pairs) {
         report.record(run, "score pairs", (ObjectKind::Deployment, name), pairs);
         if !run.options.dry_run {
@@ -389,7 +420,7 @@ async fn erase_outcomes(
     group: GroupId,
     deployment: &str,
     ids: &BTreeSet<String>,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let subject = (ObjectKind::Deployment, deployment);
     let search = Search::Outcomes {

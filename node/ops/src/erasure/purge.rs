@@ -11,6 +11,7 @@ use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
+use covey_runtime::metrics::Maintenance;
 use covey_runtime::periodic::NextPass;
 use covey_state::machine::clock::GroupClock;
 use covey_state::topology::{Node, NodeState};
@@ -137,7 +138,13 @@ pub fn purge_local<'a>(
                 continue;
             }
             match host.compact(group, through, caller.deadline).await {
-                Ok(()) => tracing::info!(%group, through, "purged erased entities from files"),
+                Ok(bytes) => {
+                    ctx.metrics
+                        .maintenance
+                        .of(Maintenance::Purge)
+                        .add_rewritten(bytes);
+                    tracing::info!(%group, through, bytes, "purged erased entities from files");
+                }
                 // Continue with the other groups.
                 Err(error) => result = result.and(Err(error)),
             }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use covey_cluster::Consistency;
-use covey_features::group::{self, Bounds, Query, Reply, Search, TraceMatches};
+use covey_features::group::{self, Search, TraceMatches};
 use covey_ingest::dead_letters;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{GroupWalk, same_kind};
@@ -15,6 +15,7 @@ use covey_state::topology::split::SlotTable;
 use covey_state::{GroupId, Key, Record, Rejection, RequestId, Timestamp, ViewId};
 use futures::future::try_join_all;
 
+use super::concurrency::concurrently;
 use super::report::Subject;
 use super::streams;
 use super::target::{KeyStrings, key_strings};
@@ -22,25 +23,63 @@ use super::{Report, Run};
 
 /// Erases all rows of the entities, and their dead letters.
 pub(super) async fn erase_rows(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+    let mut parts = Vec::new();
+    let shared = &*report;
     for (view, keys) in &run.target.views {
-        let strings: KeyStrings = keys.iter().map(key_strings).collect();
-        let ids: Vec<ViewId> = view.ids().collect();
-        for id in ids {
+        for id in view.ids() {
             for entity in keys {
-                let rows = erase_entity(run, view, id, entity, report).await?;
-                if !(view.definition.stores_stream() && streams::covers(run, view)) {
-                    report.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
-                }
+                parts.push(async move {
+                    let rows = erase_entity(run, view, id, entity, shared).await?;
+                    if !(view.definition.stores_stream() && streams::covers(run, view)) {
+                        shared.record(run, "rows", (ObjectKind::View, &view.definition.name), rows);
+                    }
+                    Ok(())
+                });
             }
-            let search = Search::DeadLetters {
-                view: id,
-                keys: strings.clone(),
-            };
-            erase_dead_letters(run, view, id, &search, report).await?;
         }
-        report_unmatched_letters(run, view, strings, report).await?;
+    }
+    concurrently(parts).await?;
+    let mut parts = Vec::new();
+    for (view, keys) in &run.target.views {
+        parts.push(erase_own_letters(
+            run,
+            view,
+            keys.iter().map(key_strings).collect(),
+            shared,
+        ));
+    }
+    let mut unmatched = concurrently(parts).await?;
+    unmatched.sort_by_key(|(view, _)| &view.definition.name);
+    for (view, count) in unmatched {
+        report_unmatched_letters(run, view, count, report);
     }
     erase_raw_events(run, report).await
+}
+
+/// Erases the entities' dead letters in a view. Returns the view with the number of those that belong to an unknown entity.
+async fn erase_own_letters<'v>(
+    run: &Run<'_>,
+    view: &'v InstalledView,
+    keys: KeyStrings,
+    report: &Report,
+) -> Result<(&'v InstalledView, u64), Failure> {
+    let ids: Vec<ViewId> = view.ids().collect();
+    for id in ids {
+        let search = Search::DeadLetters {
+            view: id,
+            keys: keys.clone(),
+        };
+        erase_dead_letters(run, view, id, &search, report).await?;
+    }
+    if !run.is_v3() {
+        return Ok((view, 0));
+    }
+    let search = Search::UnmatchedLetters { view: view.id, keys };
+    let mut searches = Vec::new();
+    for group in dead_letters::groups_of(run.ctx, run.caller, view).await? {
+        searches.push(count(run, group, search.clone()));
+    }
+    Ok((view, try_join_all(searches).await?.into_iter().sum()))
 }
 
 /// Erases an entity's rows under one of a view's ids, and returns their number. The entity's former owners come first, because their
@@ -50,7 +89,7 @@ async fn erase_entity(
     view: &InstalledView,
     id: ViewId,
     entity: &EntityKey,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<u64, Failure> {
     if !has_traces(run, view, id, entity).await? {
         // The audit log records the request, and no file gets the join key.
@@ -149,8 +188,9 @@ async fn has_traces(
 }
 
 /// Erases the dead letters that hold the entities' events in the other views of their streams.
-async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
+async fn erase_raw_events(run: &Run<'_>, report: &Report) -> Result<(), Failure> {
     let target = run.target;
+    let mut parts = Vec::new();
     for view in run.catalog.views.values() {
         let stream = &view.definition.stream;
         let is_sibling = stream.is_some()
@@ -163,10 +203,10 @@ async fn erase_raw_events(run: &Run<'_>, report: &mut Report) -> Result<(), Fail
                 names: target.names.clone(),
                 keys: target.keys.as_ref().clone(),
             };
-            erase_dead_letters(run, view, view.id, &search, report).await?;
+            parts.push(async move { erase_dead_letters(run, view, view.id, &search, report).await });
         }
     }
-    Ok(())
+    concurrently(parts).await.map(drop)
 }
 
 /// Erases the dead letters that a search finds under one of a view's ids. A row without a usable key may be in any group.
@@ -175,7 +215,7 @@ pub(super) async fn erase_dead_letters(
     view: &InstalledView,
     id: ViewId,
     search: &Search,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let subject = (ObjectKind::View, view.definition.name.as_str());
     let mut searches = Vec::new();
@@ -224,33 +264,19 @@ async fn find_dead_letters(
 }
 
 /// Reports a view's dead letters that belong to an unknown entity.
-async fn report_unmatched_letters(
-    run: &Run<'_>,
-    view: &InstalledView,
-    keys: KeyStrings,
-    report: &mut Report,
-) -> Result<(), Failure> {
+fn report_unmatched_letters(run: &Run<'_>, view: &InstalledView, count: u64, report: &mut Report) {
     let subject = (ObjectKind::View, view.definition.name.as_str());
     if !run.is_v3() {
         report.unsearched.add(run, subject, |name| {
             format!("dead letters of view `{name}` without a readable join key")
         });
-        return Ok(());
-    }
-    let search = Search::UnmatchedLetters { view: view.id, keys };
-    let mut searches = Vec::new();
-    for group in dead_letters::groups_of(run.ctx, run.caller, view).await? {
-        searches.push(count(run, group, search.clone()));
-    }
-    let count: u64 = try_join_all(searches).await?.into_iter().sum();
-    if count > 0 {
+    } else if count > 0 {
         report.left.add(run, subject, |name| {
             format!(
                 "dead letters of view `{name}` ({count}), whose join key is unreadable: review them with `covey feature dead-letters`"
             )
         });
     }
-    Ok(())
 }
 
 /// Erases the stored results of calls that read the entities' features or recorded their events. A split copies all of them to the
@@ -261,34 +287,63 @@ pub(super) async fn erase_receipts(run: &Run<'_>, report: &mut Report) -> Result
     }
     let mut digests = run.target.receipt_digests();
     digests.extend(run.events.iter().flat_map(|it| &it.receipt_digests));
-    for root in run.ctx.groups.data_groups() {
-        let mut walk = GroupWalk::new(root);
-        let mut counted = BTreeSet::new();
-        while let Some(group) = walk.current() {
-            if !run.caller.skips(group) {
-                erase_group_receipts(run, group, &digests, &mut counted, report).await?;
-            }
-            walk.advance(&run.ctx.groups, run.caller).await?;
-        }
-    }
-    Ok(())
+    let search = |from| Search::Receipts {
+        digests: digests.clone(),
+        from,
+    };
+    erase_found_receipts(run, &search, report).await
 }
 
-/// Erases the entities' receipts in one group. Those in `counted` were found in another group, and are not reported again.
+/// Erases the stored results of other entities whose outputs have a copy of an erased value.
+pub(super) async fn erase_receipt_copies(run: &Run<'_>, report: &Report) -> Result<(), Failure> {
+    if run.copies.is_empty() {
+        return Ok(());
+    }
+    let values = run.copies.values();
+    let search = |from| Search::ReceiptCopies {
+        digests: run.copies.holders().clone(),
+        values: values.clone(),
+        from,
+    };
+    erase_found_receipts(run, &search, report).await
+}
+
+/// The search for the page of receipts that begins at a response bucket and request id.
+type ReceiptSearch<'a> = &'a (dyn Fn((Timestamp, RequestId)) -> Search + Sync);
+
+async fn erase_found_receipts(
+    run: &Run<'_>,
+    search: ReceiptSearch<'_>,
+    report: &Report,
+) -> Result<(), Failure> {
+    let mut families = Vec::new();
+    for root in run.ctx.groups.data_groups() {
+        families.push(async move {
+            let mut walk = GroupWalk::new(root);
+            let mut counted = BTreeSet::new();
+            while let Some(group) = walk.current() {
+                if !run.caller.skips(group) {
+                    erase_group_receipts(run, group, search, &mut counted, report).await?;
+                }
+                walk.advance(&run.ctx.groups, run.caller).await?;
+            }
+            Ok(())
+        });
+    }
+    concurrently(families).await.map(drop)
+}
+
+/// Erases the found receipts in one group. Those in `counted` were found in another group, and are not reported again.
 async fn erase_group_receipts(
     run: &Run<'_>,
     group: GroupId,
-    digests: &BTreeSet<u64>,
+    search: ReceiptSearch<'_>,
     counted: &mut BTreeSet<(Timestamp, u128)>,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let mut page = Some((Timestamp::MIN, RequestId::Unique(0, 0)));
     while let Some(from) = page {
-        let search = Search::Receipts {
-            digests: digests.clone(),
-            from,
-        };
-        let TraceMatches::Receipts { found, next } = find(run, group, search).await? else {
+        let TraceMatches::Receipts { found, next } = find(run, group, search(from)).await? else {
             return Err(unexpected_response());
         };
         for (name, receipts) in found {
@@ -312,7 +367,7 @@ pub(super) async fn purge_ancestors(
     group: GroupId,
     subject: Subject<'_>,
     nothing: Erasure,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let groups = ancestors(&run.ctx.control.current().slots, group);
     for ancestor in groups {
@@ -328,13 +383,7 @@ fn ancestors(slots: &SlotTable, group: GroupId) -> Vec<GroupId> {
 
 /// Searches a group with linearizable consistency.
 pub(super) async fn find(run: &Run<'_>, group: GroupId, search: Search) -> Result<TraceMatches, Failure> {
-    let bounds = Bounds::fresh(Consistency::Linearizable);
-    // Memory for a page from another node is released after the page has been read.
-    let step = &run.caller.attempt();
-    match group::run_query(run.ctx, step, group, bounds, Query::Traces(search)).await? {
-        (Reply::Traces(found), _) => Ok(found),
-        _ => Err(unexpected_response()),
-    }
+    group::run_search(run.ctx, run.caller, group, search).await
 }
 
 /// Like [`find`], for a search whose result is a number.

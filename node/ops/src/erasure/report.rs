@@ -11,6 +11,7 @@ use covey_state::access::{Object, ObjectKind};
 use covey_state::governance::erasure::Erasure;
 use covey_state::machine::output::CommandOutput;
 use covey_state::{Command, GroupId, Position, RequestId};
+use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::Run;
@@ -21,13 +22,13 @@ const HIDDEN: &str = "(other projects)";
 /// An object's kind and stored name.
 pub(super) type Subject<'a> = (ObjectKind, &'a str);
 
-/// What was erased so far, and what was not.
+/// What was erased so far, and what was not. Concurrent parts of a step share its commands and counts.
 #[derive(Default)]
 pub(super) struct Report {
     /// The erased counts by kind and owning object.
-    erased: BTreeMap<(&'static str, String), u64>,
+    erased: Mutex<BTreeMap<(&'static str, String), u64>>,
     /// The last entry of each group that has erased something.
-    positions: BTreeMap<GroupId, u64>,
+    positions: Mutex<BTreeMap<GroupId, u64>>,
     /// The added training set versions.
     rewritten: Vec<v1::RewrittenDataset>,
     /// The number of training set versions that still hold the entities, because they could not be rewritten.
@@ -87,7 +88,7 @@ impl Report {
     ///
     /// Each command gets a fresh id, because a repeated request finds different records and must not get cached responses.
     pub(super) async fn propose(
-        &mut self,
+        &self,
         run: &Run<'_>,
         group: GroupId,
         (kind, name): Subject<'_>,
@@ -99,6 +100,12 @@ impl Report {
         if run.options.dry_run {
             return Ok(listed(&erasure) as u64);
         }
+        let is_purged = !matches!(erasure, Erasure::FilteredNotice { .. } | Erasure::Build { .. });
+        if let Some(job) = run.job
+            && is_purged
+        {
+            job.begin_in(run.ctx, group).await?;
+        }
         let caller = run.caller.for_object(Object::named(kind, name));
         let id = RequestId::Unique(Uuid::new_v4().as_u128(), 0);
         let response = run
@@ -106,7 +113,7 @@ impl Report {
             .groups
             .propose(&caller, group, id, Command::Erase(erasure))
             .await?;
-        self.positions.insert(group, response.position.index);
+        self.add_position(response.position);
         match response.response {
             CommandOutput::Number(count) => Ok(count),
             other => Err(Failure::internal("erasing", format!("{other:?} is not a number"))),
@@ -114,24 +121,20 @@ impl Report {
     }
 
     /// Records a log entry that has erased something, which the nodes must purge.
-    pub(super) fn add_position(&mut self, position: Position) {
-        self.positions.insert(position.group, position.index);
+    pub(super) fn add_position(&self, position: Position) {
+        let mut positions = self.positions.lock();
+        let last = positions.entry(position.group).or_default();
+        *last = position.index.max(*last);
     }
 
     /// Adds to the count of the erased items of one kind in an object.
-    pub(super) fn record(
-        &mut self,
-        run: &Run<'_>,
-        what: &'static str,
-        (kind, name): Subject<'_>,
-        count: u64,
-    ) {
+    pub(super) fn record(&self, run: &Run<'_>, what: &'static str, (kind, name): Subject<'_>, count: u64) {
         self.add_erased(what, run.show(kind, name), count);
     }
 
     /// Like [`Self::record`], for a version of a training set.
     pub(super) fn record_version(
-        &mut self,
+        &self,
         run: &Run<'_>,
         what: &'static str,
         name: &str,
@@ -151,17 +154,21 @@ impl Report {
     }
 
     /// The last entry of each group that has erased something.
-    pub(super) const fn positions(&self) -> &BTreeMap<GroupId, u64> {
-        &self.positions
+    pub(super) fn positions(&self) -> BTreeMap<GroupId, u64> {
+        self.positions.lock().clone()
     }
 
     /// The response, with the nodes' results of purging their files.
     pub(super) fn into_reply(self, nodes: Vec<v1::CleanedNode>) -> v1::EraseEntitiesReply {
-        let erased = self.erased.into_iter().map(|((kind, name), count)| v1::Erased {
-            kind: kind.to_owned(),
-            name,
-            count,
-        });
+        let erased = self
+            .erased
+            .into_inner()
+            .into_iter()
+            .map(|((kind, name), count)| v1::Erased {
+                kind: kind.to_owned(),
+                name,
+                count,
+            });
         v1::EraseEntitiesReply {
             erased: erased.collect(),
             left: self.left.into_lines(),
@@ -172,10 +179,10 @@ impl Report {
         }
     }
 
-    fn add_erased(&mut self, what: &'static str, name: Option<String>, count: u64) {
+    fn add_erased(&self, what: &'static str, name: Option<String>, count: u64) {
         if count > 0 {
             let name = name.unwrap_or_else(|| HIDDEN.to_owned());
-            *self.erased.entry((what, name)).or_default() += count;
+            *self.erased.lock().entry((what, name)).or_default() += count;
         }
     }
 }
@@ -196,6 +203,9 @@ fn listed(erasure: &Erasure) -> usize {
         Erasure::Notice { .. }
         | Erasure::FilteredNotice { .. }
         | Erasure::Build { .. }
+        | Erasure::Begin(_)
+        | Erasure::Progress { .. }
+        | Erasure::End { .. }
         | Erasure::Withhold { .. } => 0,
         Erasure::SkippedEntry { .. } => 1,
         Erasure::Versions { versions, .. } => versions.len(),

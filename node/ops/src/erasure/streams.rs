@@ -33,6 +33,7 @@ pub(super) use self::lost::LostEvents;
 use self::search::Matches;
 pub(super) use self::search::{scan_stream, scans};
 use super::Run;
+use super::concurrency::concurrently;
 use super::datasets;
 use super::qualifier::refers;
 use super::records::{erase_dead_letters, purge_ancestors};
@@ -236,21 +237,29 @@ async fn fence(run: &Run<'_>, stream: &InstalledView) -> Result<Arc<ControlState
         .propose_unique(run.caller, GroupId::CONTROL, barrier)
         .await?;
     let latest = groups.sync_catalog(run.caller).await?;
+    let log_time = latest.log_time();
+    let mut families = Vec::new();
     for view in derived(latest.views.values(), &stream.definition.name) {
         let is_new = run.catalog.view_by_id(view.id).is_none();
-        let mut walk = GroupWalk::of_span(view.span);
-        while let Some(group) = walk.current() {
-            if !run.caller.skips(group) {
-                if is_new {
-                    let install = Command::InstallSchema(view.clone());
-                    groups.propose_unique(run.caller, group, install).await?;
+        for root in view.span.roots() {
+            families.push(async move {
+                let mut walk = GroupWalk::new(root);
+                while let Some(group) = walk.current() {
+                    if !run.caller.skips(group) {
+                        if is_new {
+                            let install = Command::InstallSchema(view.clone());
+                            groups.propose_unique(run.caller, group, install).await?;
+                        }
+                        let raise = Command::Stream(StreamCommand::RaiseFloor(view.id, log_time));
+                        groups.propose_unique(run.caller, group, raise).await?;
+                    }
+                    walk.advance(groups, run.caller).await?;
                 }
-                let raise = Command::Stream(StreamCommand::RaiseFloor(view.id, latest.log_time()));
-                groups.propose_unique(run.caller, group, raise).await?;
-            }
-            walk.advance(&run.ctx.groups, run.caller).await?;
+                Ok(())
+            });
         }
     }
+    concurrently(families).await?;
     Ok(latest)
 }
 
@@ -319,9 +328,9 @@ async fn erase_in_views(
 /// Empties a stream's outboxes. That needs every group, so after an erasure without some it is left to their leaders.
 async fn drain(run: &Run<'_>, stream: &InstalledView) -> Result<(), Failure> {
     if !run.options.dry_run && run.caller.skipped().is_empty() {
-        for group in run.ctx.control.current().slots.groups(stream.span) {
-            stream::drain(run.ctx, stream.id, group).await?;
-        }
+        let groups = run.ctx.control.current().slots.groups(stream.span);
+        let drain = |group| stream::drain(run.ctx, stream.id, group);
+        concurrently(groups.into_iter().map(drain).collect()).await?;
     }
     Ok(())
 }
@@ -391,20 +400,23 @@ async fn erase_leftovers(
     run: &Run<'_>,
     view: &InstalledView,
     events: &Events,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let with_events: BTreeSet<&EntityKey> = events.iter().map(|(entity, _)| entity).collect();
     let own = run.target.views.iter().filter(|(it, _)| it.id == view.id);
     let entities = own.flat_map(|(_, keys)| keys);
+    let mut parts = Vec::new();
     for entity in entities.filter(|it| with_events.contains(it)) {
-        let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
-            view: view.id,
-            entity: entity.clone(),
-            until: Timestamp::MIN,
-        };
-        propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await?;
+        parts.push(async move {
+            let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
+                view: view.id,
+                entity: entity.clone(),
+                until: Timestamp::MIN,
+            };
+            propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await
+        });
     }
-    Ok(())
+    concurrently(parts).await.map(drop)
 }
 
 async fn withhold(
@@ -447,30 +459,42 @@ async fn propose_to_owners<'a, T: Copy + Send + Sync>(
     view: &InstalledView,
     items: Vec<(&'a EntityKey, T)>,
     erasure: &(impl Fn(&[(&'a EntityKey, T)]) -> Erasure + Sync),
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let subject = (ObjectKind::View, view.definition.name.as_str());
+
     let mut pending = items;
-    while let Some((first, _)) = pending.first() {
+    while !pending.is_empty() {
         let catalog = run.ctx.control.current();
-        let group_of = |entity| catalog.slots.group_of_entity(view.span, entity);
-        let group = group_of(first);
-        let (own, others): (Vec<_>, Vec<_>) =
-            pending.iter().partition(|(entity, _)| group_of(entity) == group);
-        pending = others;
-        purge_ancestors(run, group, subject, erasure(&[]), report).await?;
-        for batch in own.chunks(ERASURE_BATCH_MAX) {
-            let result = report.propose(run, group, subject, erasure(batch)).await;
-            if run
-                .ctx
-                .groups
-                .unless_moved(run.caller, &catalog.slots, result)
-                .await?
-                .is_none()
-            {
-                pending.extend(batch);
-            }
+        let slots = &catalog.slots;
+        let mut by_group = BTreeMap::<GroupId, Vec<_>>::new();
+        for item in pending {
+            by_group
+                .entry(slots.group_of_entity(view.span, item.0))
+                .or_default()
+                .push(item);
         }
+        let mut parts = Vec::new();
+        for (group, own) in by_group {
+            parts.push(async move {
+                purge_ancestors(run, group, subject, erasure(&[]), report).await?;
+                let mut moved = Vec::new();
+                for batch in own.chunks(ERASURE_BATCH_MAX) {
+                    let result = report.propose(run, group, subject, erasure(batch)).await;
+                    if run
+                        .ctx
+                        .groups
+                        .unless_moved(run.caller, slots, result)
+                        .await?
+                        .is_none()
+                    {
+                        moved.extend_from_slice(batch);
+                    }
+                }
+                Ok(moved)
+            });
+        }
+        pending = concurrently(parts).await?.concat();
     }
     Ok(())
 }

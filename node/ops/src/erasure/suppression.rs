@@ -255,6 +255,7 @@ pub(super) fn internal(caller: &Caller) -> Caller {
     Caller::internal("erasure")
         .restart(caller.deadline)
         .skipping(caller.skipped())
+        .for_maintenance(caller.maintenance())
 }
 
 /// The roots of all data groups.

@@ -10,6 +10,7 @@ use covey_state::access::project::{DEFAULT_PROJECT, project_of};
 use covey_state::registry::tracking::{Experiment, RunPart};
 use covey_state::{GroupId, Key, Record};
 
+use super::concurrency::concurrently;
 use super::{Report, Run};
 
 /// Adds them to the report.
@@ -137,25 +138,33 @@ async fn report_experiments(run: &Run<'_>, report: &mut Report) -> Result<(), Fa
 
 /// The ids of the experiments that have a run with a file in the cluster.
 async fn experiments_with_files(run: &Run<'_>) -> Result<BTreeSet<u64>, Failure> {
+    let mut parts = Vec::new();
+    for group in run.ctx.groups.data_groups() {
+        if !run.caller.skips(group) {
+            parts.push(experiments_with_files_in(run, group));
+        }
+    }
+    Ok(concurrently(parts).await?.into_iter().flatten().collect())
+}
+
+async fn experiments_with_files_in(run: &Run<'_>, group: GroupId) -> Result<BTreeSet<u64>, Failure> {
     let groups = &run.ctx.groups;
     let fresh = Consistency::Linearizable;
     let mut found = BTreeSet::new();
-    for group in groups.data_groups().filter(|group| !run.caller.skips(*group)) {
-        let first = Key::RunFile(String::new(), String::new());
-        let mut pages = groups.pages(run.caller, group, first, same_kind, fresh);
-        while let Some(page) = pages.next().await? {
-            let mut heads = Vec::new();
-            for (key, _) in page {
-                heads.extend(key.name().map(|id| Key::Run(id.clone(), RunPart::Head)));
-            }
-            heads.dedup();
-            if heads.is_empty() {
-                continue;
-            }
-            for head in groups.get_many(run.caller, group, heads, fresh).await? {
-                if let Some(Record::Run(head)) = head {
-                    found.insert(head.experiment);
-                }
+    let first = Key::RunFile(String::new(), String::new());
+    let mut pages = groups.pages(run.caller, group, first, same_kind, fresh);
+    while let Some(page) = pages.next().await? {
+        let mut heads = Vec::new();
+        for (key, _) in page {
+            heads.extend(key.name().map(|id| Key::Run(id.clone(), RunPart::Head)));
+        }
+        heads.dedup();
+        if heads.is_empty() {
+            continue;
+        }
+        for head in groups.get_many(run.caller, group, heads, fresh).await? {
+            if let Some(Record::Run(head)) = head {
+                found.insert(head.experiment);
             }
         }
     }

@@ -108,7 +108,9 @@ impl GroupClient {
                 limit,
             };
             if !may_fall_back(caller, consistency) {
-                return self.read_range(caller, group, scan, consistency).await;
+                let records = self.read_range(caller, group, scan, consistency).await?;
+                self.count_scanned(caller, records.len());
+                return Ok(records);
             }
             let read = move |caller: Caller, consistency: Consistency| {
                 let scan = scan.clone();

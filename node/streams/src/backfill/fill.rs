@@ -3,7 +3,7 @@
 //! A stream is stored by event ID, and a view by entity and time. A row that is older than its entity's newest one rewrites a block, so
 //! the order of the scan would be many times slower than that of time. A fill therefore repeats three steps:
 //!
-//! 1. It scans all groups at once for a *run* of IDs, as many as fit into its memory.
+//! 1. It scans all groups that this node leads at once for a *run* of IDs, as many as fit into its memory.
 //! 2. It derives these events for all its views, oldest first, in large pages.
 //! 3. It stores each group's position.
 //!
@@ -13,12 +13,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use covey_state::catalog::InstalledView;
+use covey_state::slot::Span;
 use covey_state::{GroupId, Timestamp, ViewId};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use super::run::Run;
-use super::walk::{Cursor, Page, Place, STEP_RECORDS, first_place};
+use super::walk::{Cursor, Page, Place, STEP_RECORDS, first_place, maintained};
 use crate::derive::{Work, derive};
 use crate::{Error, Groups, Projection};
 
@@ -27,8 +28,8 @@ const SCANS_MAX: usize = 8;
 /// The memory of a scanned record, and the fewest that a scan reads.
 const RECORD_BYTES: usize = 256;
 const SCAN_RECORDS_MIN: usize = 4;
-/// The number of groups whose cursors are read or written at once.
-const CURSORS_MAX: usize = 64;
+/// The number of cursors that are written at once.
+const CURSORS_MAX: usize = 256;
 /// The bounds of a page's events. It starts small, because their size is unknown.
 const PAGE_EVENTS_MIN: usize = 256;
 const PAGE_EVENTS_MAX: usize = 131_072;
@@ -40,7 +41,7 @@ const PAGE_TIME: Duration = Duration::from_secs(3);
 /// Where each unfinished group's next page begins.
 type Places = BTreeMap<GroupId, Place>;
 
-/// How far a view's fill has got since this node began or resumed it.
+/// How far a view's fill has got in this node's groups, since it began or resumed it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FillProgress {
     pub view: ViewId,
@@ -56,11 +57,8 @@ pub(super) struct Fill {
     pub(super) stream: ViewId,
     /// The views' cursors, by view and schema version.
     views: BTreeMap<(ViewId, u32), Cursor>,
-    /// Every group that the pass knows of.
-    known: Vec<GroupId>,
+    span: Span,
     unscanned: Places,
-    /// The finished groups whose children have not been looked up. One may have inherited an earlier position.
-    parents: Vec<GroupId>,
     /// The positions after the run, in the groups that it has events of. `None` is the end.
     reached: BTreeMap<GroupId, Option<Place>>,
     run: Run,
@@ -82,18 +80,13 @@ impl Fill {
         views: &[&InstalledView],
         bytes_max: usize,
     ) -> Result<Vec<Self>, Error> {
-        let known = groups.catalog().slots().groups(stream.span);
+        let own = maintained(groups, stream.span);
         let mut fills = Vec::<Self>::new();
         for view in views {
             let groups = &*groups.renewed();
             groups.install_schema(view).await?;
-            let cursor = Cursor::new(
-                view.id,
-                stream.id,
-                history,
-                Projection::new(stream, view)?.digest(),
-            );
-            let unscanned = resume(groups, cursor, &known).await?;
+            let cursor = cursor_of(history, stream, view)?;
+            let unscanned = Places::from_iter(cursor.resume_all(groups, &own).await?);
             let id = (view.id, view.schema_version);
             if let Some(fill) = fills.iter_mut().find(|it| it.unscanned == unscanned) {
                 fill.views.insert(id, cursor);
@@ -102,12 +95,7 @@ impl Fill {
             fills.push(Self {
                 stream: stream.id,
                 views: [(id, cursor)].into(),
-                known: known.clone(),
-                parents: known
-                    .iter()
-                    .copied()
-                    .filter(|it| !unscanned.contains_key(it))
-                    .collect(),
+                span: stream.span,
                 unscanned,
                 reached: BTreeMap::new(),
                 run: Run::default(),
@@ -147,7 +135,30 @@ impl Fill {
     }
 
     pub(super) fn is_finished(&self) -> bool {
-        self.unscanned.is_empty() && self.reached.is_empty() && self.parents.is_empty()
+        self.unscanned.is_empty() && self.reached.is_empty()
+    }
+
+    /// Between two runs, continues in the groups that this node maintains now. Their stored positions decide where, because another node
+    /// may have led them, and a new child has inherited an earlier position.
+    pub(super) async fn follow_leaders(&mut self, groups: &dyn Groups) -> Result<(), Error> {
+        if !self.reached.is_empty() {
+            return Ok(());
+        }
+        let mut added = maintained(groups, self.span);
+        self.unscanned.retain(|group, _| added.contains(group));
+        added.retain(|group| !self.unscanned.contains_key(group));
+        let mut places = Places::new();
+        for cursor in self.views.values() {
+            for (group, place) in cursor.resume_all(groups, &added).await? {
+                // The views' cursors differ if a split or a failure came between their writes.
+                let known = places.entry(group).or_insert_with(|| place.clone());
+                if *known != place {
+                    *known = first_place();
+                }
+            }
+        }
+        self.unscanned.append(&mut places);
+        Ok(())
     }
 
     /// Does the next part of the work. After an error, it can be called again.
@@ -201,7 +212,7 @@ impl Fill {
         Ok(())
     }
 
-    /// Stores the positions, and adds the groups that were split off the finished ones. A later child inherits its parent's cursors.
+    /// Stores the positions.
     async fn finish_run(&mut self, groups: &dyn Groups) -> Result<(), Error> {
         let mut writes = Vec::new();
         for (group, next) in &self.reached {
@@ -211,55 +222,21 @@ impl Fill {
         }
         let writes = stream::iter(writes).buffer_unordered(CURSORS_MAX);
         writes.try_collect::<()>().await?;
-        let finished = self.reached.iter().filter(|(_, next)| next.is_none());
-        let mut parents = self.parents.clone();
-        parents.extend(finished.map(|(group, _)| *group));
-        let mut children = BTreeMap::new();
-        while let Some(parent) = parents.pop() {
-            for child in groups.children(parent).await? {
-                if self.known.contains(&child) {
-                    continue;
-                }
-                let place = self.resume_child(groups, child).await?;
-                if place.is_none() {
-                    parents.push(child);
-                }
-                children.insert(child, place);
-            }
-        }
-        for (child, place) in children {
-            self.known.push(child);
-            self.unscanned.extend(place.map(|it| (child, it)));
-        }
-        self.parents.clear();
         self.reached.clear();
         self.run = Run::default();
         self.derived = None;
-        Ok(())
-    }
-
-    /// The views' cursors differ if the split came between their writes.
-    async fn resume_child(&self, groups: &dyn Groups, child: GroupId) -> Result<Option<Place>, Error> {
-        let mut places = Vec::new();
-        for cursor in self.views.values() {
-            places.push(cursor.resume(groups, child).await?);
-        }
-        places.dedup();
-        Ok(if places.len() == 1 { places.remove(0) } else { Some(first_place()) })
+        self.follow_leaders(groups).await
     }
 }
 
-/// Where a view's pass continues in these groups.
-async fn resume(groups: &dyn Groups, cursor: Cursor, known: &[GroupId]) -> Result<Places, Error> {
-    let mut reads = Vec::new();
-    for &group in known {
-        reads.push(async move { Ok::<_, Error>((group, cursor.resume(groups, group).await?)) });
-    }
-    let places: Vec<_> = stream::iter(reads).buffered(CURSORS_MAX).try_collect().await?;
-    let unfinished = places
-        .into_iter()
-        .filter_map(|(group, place)| Some((group, place?)));
-    Ok(unfinished.collect())
+/// The cursor of a view's fill.
+pub(super) fn cursor_of(
+    history: u128,
+    stream: &InstalledView,
+    view: &InstalledView,
+) -> Result<Cursor, Error> {
+    let columns = Projection::new(stream, view)?.digest();
+    Ok(Cursor::new(view.id, stream.id, history, columns))
 }
 
 /// The size of the page after one with these events, which took these bytes and this time.

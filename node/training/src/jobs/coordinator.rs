@@ -119,8 +119,7 @@ impl ClaimedJob {
         caller: &Caller,
         job: &Job,
     ) -> Result<(DatasetManifest, Option<Search>, usize, Trainer), Failure> {
-        let version = Some(job.spec.dataset_version);
-        let dataset = covey_datasets::dataset::manifest(context, caller, &job.spec.dataset, version).await?;
+        let dataset = covey_datasets::dataset::of_training(context, caller, job).await?;
         let DecodedCheckpoint {
             search,
             search_bytes,

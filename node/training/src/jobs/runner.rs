@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use covey_auth::Authorizer;
@@ -220,6 +220,7 @@ impl JobRunner {
                     predict,
                     pipeline,
                     number,
+                    rebuilds: AtomicU32::new(0),
                 }
                 .run(report)
                 .await;

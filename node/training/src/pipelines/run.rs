@@ -7,8 +7,11 @@
 mod preparation;
 mod promotion;
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use covey_auth::Authorizer;
 use covey_auth::work::RUN_AUTHOR;
+use covey_datasets::dataset;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::{Failure, chain};
@@ -24,6 +27,8 @@ use super::{PredictStep, deterministic_caller};
 const JOB_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum length of a recorded failure reason, in bytes.
 const REASON_BYTES_MAX: usize = 1_000;
+/// How often a run builds a set again that an erasure has removed before the run could use it.
+const REBUILDS_MAX: u32 = 8;
 
 /// Identifies a run, whose state is in the log.
 pub(crate) struct RunExecutor {
@@ -32,6 +37,8 @@ pub(crate) struct RunExecutor {
     pub(crate) predict: PredictStep,
     pub(crate) pipeline: String,
     pub(crate) number: u64,
+    /// How many of its sets have been lost to erasures. The next leader counts them again, because their builds fail again.
+    pub(crate) rebuilds: AtomicU32,
 }
 
 /// The result of one step.
@@ -89,6 +96,7 @@ impl RunExecutor {
             Ok(Step::Enter(stage)) => (stage, None),
             Ok(Step::Finish(stage, result)) => (stage, Some(result)),
             Err(failure) if failure.is_transient() => return Err(failure),
+            Err(failure) if self.may_rebuild(&run, &failure) => return Ok(true),
             Err(failure) => (failed_stage(&chain(&failure)), None),
         };
         tracing::info!(
@@ -98,6 +106,13 @@ impl RunExecutor {
             "pipeline run advanced"
         );
         self.enter(&run, stage, result).await
+    }
+
+    /// Whether a stage is repeated with a new build. This counts the repetition.
+    fn may_rebuild(&self, run: &PipelineRun, failure: &Failure) -> bool {
+        run.pipeline.predict.is_none()
+            && dataset::is_lost_to_erasure(failure)
+            && self.rebuilds.fetch_add(1, Ordering::Relaxed) < REBUILDS_MAX
     }
 
     async fn step(&self, run: &PipelineRun) -> Result<Step, Failure> {
@@ -182,6 +197,14 @@ impl RunExecutor {
             // Another node has already advanced the run.
             Err(Failure::Rejected(Rejection::Conflict { .. } | Rejection::WrongState { .. })) => Ok(false),
             Err(failure) => Err(failure),
+        }
+    }
+
+    /// Like [`Self::caller`], for the build of a set. Each repetition has its own request id.
+    fn builder(&self, run: &PipelineRun, set: &str) -> Caller {
+        match self.rebuilds.load(Ordering::Relaxed) {
+            0 => self.caller(run, set),
+            rebuilds => self.caller(run, &format!("{set} {rebuilds}")),
         }
     }
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import uuid
-from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Any, TypeAlias
+from collections.abc import Callable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
 
 import pyarrow as pa
 import pyarrow.compute as pc
@@ -13,7 +13,7 @@ from ..backtesting import Backtest
 from ..calls import checked
 from ..catalog.declared import EVENT_TIME
 from ..definitions import Search
-from ..errors import InvalidError, NotFoundError
+from ..errors import InvalidError, NotFoundError, StateError, warn
 from ..frame import Frame, as_table
 from ..offline import datasets
 from ..offline.datasets import TrainingSet
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     import pandas
 
 Parameters: TypeAlias = Mapping[str, float | str | None]
+_Result = TypeVar("_Result")
 HOLDOUT_FRACTION = 0.2
 # A larger training set stays on the nodes until its rows are used.
 _EAGER_ROWS_MAX = 100_000
@@ -97,8 +98,26 @@ class TrainingData(TrainingSet):
 
     def _load(self) -> None:
         if not self._is_loaded:
-            rows = self.client.dataset(self.name, self.version).arrow
+            rows = self._following_rewrites(lambda: self.client.dataset(self.name, self.version).arrow)
             self.arrow = pa.table({name: rows[stored] for name, stored in self._stored.items()})
+
+    def _following_rewrites(self, use: Callable[[], _Result]) -> _Result:
+        """Uses this version. If an erasure has rewritten it, this object becomes the new one."""
+        while True:
+            try:
+                return use()
+            except (StateError, NotFoundError):
+                rewritten = run(self.client, datasets.successor(self.name, self.version))
+                if rewritten is None:
+                    raise
+            warn(
+                f"`{self.name}@{self.version}` held entities that were erased; "
+                f"using `{self.name}@{rewritten.version}`, which lacks their examples"
+            )
+            self.version = rewritten.version
+            self.sha256 = rewritten.content_sha256
+            self._rows = rewritten.rows
+            self._is_loaded = False
 
     @property
     def X(self) -> pandas.DataFrame:  # noqa: N802 (the convention of scikit-learn)
@@ -178,7 +197,10 @@ class TrainingData(TrainingSet):
         def fit(model: str, quantile: float) -> FittedModel:
             objective: Parameters = {"objective": "quantile", "quantile": quantile} if len(quantiles) else {}
             chosen = algorithm or self.default_algorithm
-            return self.fit(model, {**settings, **objective}, algorithm=chosen, search=search, seed=seed)
+            given = {**settings, **objective}
+            return self._following_rewrites(
+                lambda: self.fit(model, given, algorithm=chosen, search=search, seed=seed)
+            )
 
         model = fit(self.service, 0.5)
         for level in sorted(set(quantiles) - {0.5}):

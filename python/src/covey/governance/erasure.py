@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import datetime, timezone
 
 from ..errors import Error, StateError
 from ..expressions.erasing import stored_keys
@@ -41,6 +42,38 @@ class ErasureReport:
     pending_nodes: dict[str, str]
 
 
+@dataclass(frozen=True)
+class UnfinishedErasure:
+    """An erasure that is running, or that the cluster will resume."""
+
+    id: str
+    # Whether no node has reported its progress for 30 seconds.
+    is_interrupted: bool
+    # What it was last erasing, such as `predictions`.
+    step: str
+    node: str
+    entities: int
+    requested_by: str
+    started_at: datetime
+
+
+def erasures() -> Plan[list[UnfinishedErasure]]:
+    """Lists the erasures that are running or were interrupted, oldest first."""
+    reply = yield from effects.call(api.LIST_ERASURES, features.ListErasuresRequest())
+    return [
+        UnfinishedErasure(
+            id=each.id,
+            is_interrupted=each.interrupted,
+            step=each.step,
+            node=each.node,
+            entities=each.entities,
+            requested_by=each.requested_by,
+            started_at=datetime.fromtimestamp(each.started_at_micros / 1e6, timezone.utc),
+        )
+        for each in reply.erasures
+    ]
+
+
 def erase(
     entities: Rows,
     *,
@@ -51,7 +84,7 @@ def erase(
 ) -> Plan[ErasureReport]:
     """Permanently erases entities, with the predictions, training sets and batch results that contain them.
 
-    It is safe to repeat. Backups are not changed.
+    It is safe to repeat, and the cluster finishes it if the call is interrupted. Backups are not changed.
 
     Args:
         entities: Up to 1,000 rows whose columns are exactly the join keys of an entity. If a name is

@@ -196,6 +196,20 @@ def find(name: str, version: int | None) -> Plan[features.DatasetManifest]:
     return max(matching, key=lambda each: each.version)
 
 
+def successor(name: str, version: int) -> Plan[features.DatasetManifest | None]:
+    """Returns the version that erasures have rewritten an erased one to, if there is one."""
+    current = version
+    for each in sorted((yield from versions(name, chunks_of=0)), key=lambda it: it.version):
+        is_erased = each.HasField("erased_at_micros")
+        if each.version == version and not is_erased:
+            return None
+        if each.rewritten_from == current:
+            if not is_erased:
+                return each
+            current = each.version
+    return None
+
+
 def up_to_date(spec: features.DatasetSpec, *, definitions_only: bool = False) -> Plan[int]:
     """Returns the version that needs no rebuild, or 0. Warns if it lacks new rows."""
     request = features.CheckDatasetRequest(spec=spec, definitions_only=definitions_only)

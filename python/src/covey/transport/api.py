@@ -66,6 +66,7 @@ REPLAY_DEAD_LETTERS = method("Features/ReplayDeadLetters", features.ReplayDeadLe
 DISCARD_DEAD_LETTERS = method("Features/DiscardDeadLetters", features.DiscardDeadLettersReply)
 ERASE_ENTITIES = method("Features/EraseEntities", features.EraseEntitiesReply)
 ERASE_AND_REWRITE = method("Features/EraseAndRewrite", features.EraseEntitiesReply)
+LIST_ERASURES = method("Features/ListErasures", features.ListErasuresReply)
 PLAN_ERASURE = method("Features/PlanErasure", features.EraseEntitiesReply)
 SUPPRESS_PUSHES = method("Features/SuppressPushes", features.SuppressPushesReply)
 EXPORT_SUPPRESSION_LIST = method("Features/ExportSuppressionList", features.SuppressionListChunk)

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use covey_state::catalog::load::RetiredState;
 use covey_state::command::Command;
 use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::job::{ErasureJob, ErasureProgress};
 use covey_state::governance::erasure::{ERASURE_BATCH_MAX, Erasure, PredictionLogPosition, REWRITES_MAX};
 use covey_state::id::{GroupId, Timestamp, ViewId};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite};
@@ -68,6 +69,15 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::Notice { projects } => return notice(draft, projects, Key::last_erasure),
         Erasure::FilteredNotice { projects } => return notice(draft, projects, Key::last_filtered_erasure),
         Erasure::Build { id, filters } => return crate::jobs::job::filter_build(draft, id, filters),
+        Erasure::Begin(job) => {
+            draft.put(Key::Erasure(job.id.clone()), ErasureJob::clone(job));
+            0
+        }
+        Erasure::Progress { id, progress } => return record_progress(draft, id, progress),
+        Erasure::End { id } => {
+            draft.delete(Key::Erasure(id.clone()));
+            0
+        }
     };
     draft.mark_erasure();
     Ok(CommandOutput::Number(erased as u64))
@@ -92,8 +102,22 @@ const fn view_of_rows(erasure: &Erasure) -> Option<ViewId> {
         | Erasure::SkippedEntry { .. }
         | Erasure::Notice { .. }
         | Erasure::FilteredNotice { .. }
-        | Erasure::Build { .. } => None,
+        | Erasure::Build { .. }
+        | Erasure::Begin(_)
+        | Erasure::Progress { .. }
+        | Erasure::End { .. } => None,
     }
+}
+
+/// Updates the record of an unfinished erasure. Returns 1 if there is one.
+fn record_progress(draft: &mut Draft<'_>, id: &str, progress: &ErasureProgress) -> PlanResult {
+    let key = Key::Erasure(id.to_owned());
+    let Some(mut job) = draft.get::<ErasureJob>(&key)? else {
+        return Ok(CommandOutput::Number(0));
+    };
+    job.progress = progress.clone();
+    draft.put(key, job);
+    Ok(CommandOutput::Number(1))
 }
 
 /// Stores the entry's index under each project's key.

@@ -26,6 +26,11 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &LifecycleCommand) -> PlanR
             rows,
             groups,
         } => backfill::report(draft, view, *schema_version, *rows, *groups),
+        LifecycleCommand::CountBackfill {
+            view,
+            schema_version,
+            rows,
+        } => backfill::count(draft, view, *schema_version, *rows),
         LifecycleCommand::Delete(object) => deletion::delete(draft, object),
         LifecycleCommand::RecordExport(output, location) => {
             crate::jobs::export::record(draft, output, location)

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{ControlFlow, Range};
 
 use covey_state::catalog::InstalledView;
-use covey_state::catalog::backfill::BackfillCursor;
+use covey_state::catalog::backfill::{BackfillCursor, BackfillProgress};
 use covey_state::catalog::load::RetiredState;
 use covey_state::catalog::window::Hop;
 use covey_state::entity::EntityKey;
@@ -17,6 +17,7 @@ use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::state_reader::Fault;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::record::Record;
 use covey_state::row::{Columns, Row};
 use covey_state::rows::read::Tiling;
@@ -37,6 +38,8 @@ const CLEARED_ROW_BYTES: u64 = 8;
 const PAGE_ENTITIES: usize = 16;
 /// Maximum number of pages per step.
 const STEP_PAGES: usize = 8;
+/// Since cluster version 5, this many entity records of other views count as one of the view's own.
+const OTHERS_PER_ENTITY: usize = 64;
 
 /// Performs one step of about `rows` rows. Returns the number read, or `Done` if the view needs no backfill.
 pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
@@ -89,15 +92,35 @@ pub(crate) fn step(draft: &mut Draft<'_>, id: ViewId, rows: u64) -> PlanResult {
 
 /// Records a view's progress in the control group. A report about an earlier schema version is ignored.
 pub(crate) fn report(draft: &mut Draft<'_>, name: &str, version: u32, rows: u64, groups: u64) -> PlanResult {
+    // The leaders of the groups add to the count meanwhile.
+    let is_counted = draft.version.supports(ClusterFeature::LeaderMaintenance);
+    update_progress(draft, name, version, |progress| {
+        progress.rows = if is_counted { progress.rows.max(rows) } else { rows };
+        progress.groups = groups;
+    })
+}
+
+/// Like [`report`], for further rows that one node has read.
+pub(crate) fn count(draft: &mut Draft<'_>, name: &str, version: u32, rows: u64) -> PlanResult {
+    update_progress(draft, name, version, |progress| {
+        progress.rows = progress.rows.saturating_add(rows);
+    })
+}
+
+fn update_progress(
+    draft: &mut Draft<'_>,
+    name: &str,
+    version: u32,
+    update: impl FnOnce(&mut BackfillProgress),
+) -> PlanResult {
     let key = Key::View(name.to_owned());
     let mut view: InstalledView = draft.require(&key, "feature view", name)?;
     if view.schema_version == version
         && let Some(storage) = &mut view.storage
         && let Some(progress) = &mut storage.backfill
     {
-        progress.rows = rows;
-        progress.groups = groups;
-        if groups >= view.span.groups {
+        update(progress);
+        if progress.groups >= view.span.groups {
             storage.backfill = None;
         }
         draft.put(key, view);
@@ -162,6 +185,8 @@ impl Step<'_> {
         let mut entities = Vec::new();
         let mut next = None;
         let mut scanned = 0;
+        let skips_others = draft.version.supports(ClusterFeature::LeaderMaintenance);
+        let own_weight = if skips_others { OTHERS_PER_ENTITY } else { 1 };
         draft.view().scan_borrowed(&from, &mut |key, _| {
             let (Key::Latest(entity, view) | Key::Replacement(entity, view)) = key else {
                 return ControlFlow::Break(());
@@ -169,8 +194,8 @@ impl Step<'_> {
             if self.dropped.contains(view) {
                 return ControlFlow::Continue(());
             }
-            scanned += 1;
-            if scanned > PAGE_ENTITIES && entity != first && entities.last() != Some(entity) {
+            scanned += if *view == id { own_weight } else { 1 };
+            if scanned > PAGE_ENTITIES * own_weight && entity != first && entities.last() != Some(entity) {
                 next = Some(entity.clone());
                 return ControlFlow::Break(());
             }

@@ -202,6 +202,7 @@ pub(super) fn lifecycle(command: &LifecycleCommand) -> Facts<'_> {
             let kind = match output { OutputId::Dataset(_, _) => Dataset, OutputId::Job(_) => Job };
             facts(OutputFiles.since(), Effect::new(Action::Read, "export").on(kind, output.name()).detail(location), Nothing)
         }
+        LifecycleCommand::CountBackfill { view: _, schema_version: _, rows: _ } => facts(LeaderMaintenance.since(), INTERNAL, Nothing),
         LifecycleCommand::Backfill(_, _) | LifecycleCommand::ReportBackfill { view: _, schema_version: _, rows: _, groups: _ } | LifecycleCommand::Purged(_) =>
             facts(Revisions.since(), INTERNAL, Nothing),
     }
@@ -258,6 +259,7 @@ pub(super) fn erasure(command: &erasure::Erasure) -> Facts<'_> {
         Of::Events { view: _, events: _ } | Of::Versions { view: _, versions: _ } | Of::Notice { projects: _ } => (StoredStreams, Nothing),
         Of::DerivedVersions { view: _, versions: _ } | Of::Withhold { view: _, history: _, versions: _ } => (StreamRecovery, Nothing),
         Of::FilteredNotice { projects: _ } | Of::Build { id: _, filters: _ } => (TargetedErasure, Nothing),
+        Of::Begin(_) | Of::Progress { id: _, progress: _ } | Of::End { id: _ } => return facts(TargetedErasure.since(), INTERNAL, Nothing),
         Of::SkippedEntry { group, index } => return facts(SkippedEntries.since(), alter("delete skipped entry").on_all(Cluster).detail(entry_name(*group, *index)), Nothing),
         Of::Rewrite { name: _, versions } => (Suppression, Files(versions.iter().flat_map(dataset_files).collect())),
     };

@@ -95,6 +95,7 @@ fn lifecycle_target_key(command: &LifecycleCommand) -> Option<Key> {
         | LifecycleCommand::Apply(_)
         | LifecycleCommand::Backfill(..)
         | LifecycleCommand::ReportBackfill { .. }
+        | LifecycleCommand::CountBackfill { .. }
         | LifecycleCommand::Purged(_) => None,
     }
 }

@@ -41,7 +41,7 @@ impl Key {
             | Self::Event(entity, ..) | Self::Replacement(entity, _) => Treatment::Owned(entity),
 
             Self::DeadLetter(..) | Self::Served(..) | Self::Prediction(..) | Self::Outcome(..) | Self::ScorePair(..)
-            | Self::Response(..) | Self::Dataset(..) | Self::Job(_) | Self::Skipped(_) => Treatment::Searched,
+            | Self::Response(..) | Self::Dataset(..) | Self::Job(_) | Self::Skipped(_) | Self::Erasure(_) => Treatment::Searched,
 
             Self::Request(_) | Self::EarlyLabel(..) | Self::PredictionAge(..) | Self::Receipt(..) | Self::Outbox(..)
             | Self::Backfill(_) | Self::Derivation(..) => Treatment::Expires,

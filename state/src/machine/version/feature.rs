@@ -225,5 +225,7 @@ features! {
         TargetedErasure,
         /// The rows of retired view IDs are dropped by compactions.
         DroppedRows,
+        /// Each group's leader runs its backfills, instead of the control group's leader.
+        LeaderMaintenance,
     }
 }

@@ -14,6 +14,7 @@ use crate::record;
 use crate::statedb::family;
 use crate::statedb::layout::{self, Marker};
 use crate::statedb::split::{Target, copy, purge};
+use crate::statedb::value_index::{self, Fields};
 
 impl GroupBatch {
     /// Whether the batch begins or cuts a split.
@@ -49,7 +50,13 @@ impl GroupBatch {
     }
 
     /// Commits a batch that ends with `cut`, and leaves the group with `state`. Finishes the copy first, if necessary.
-    pub(super) fn commit_cut(&self, state: &ShardState, cut: Cut, applied: &[u8]) -> Result<(), Error> {
+    pub(super) fn commit_cut(
+        &self,
+        state: &ShardState,
+        cut: Cut,
+        applied: &[u8],
+        indexed: &mut Option<Fields>,
+    ) -> Result<(), Error> {
         let shared = &*self.shared;
         let parent = self.group;
         let _turn = shared.copy_locks.acquire(parent);
@@ -57,6 +64,8 @@ impl GroupBatch {
         copy::retarget(shared, parent, self.erasures, target)?;
         while copy::step(shared, parent)?.is_some() {}
         let mut batch = self.to_write_batch(applied)?;
+        // The index lists the records that move, which an erasure in the child would leave there.
+        value_index::remove(shared, parent, indexed, &mut batch);
         let mut gate = shared.write_gate();
         gate.check(parent, self.erasures)?;
         let _parent_write = shared.hot.begin_write_all(parent);

@@ -12,7 +12,7 @@ use covey_state::{Fault, Key, Record, StateReader, Value};
 use serde::{Deserialize, Serialize};
 
 use super::events::{EventScan, SCANNED_MAX};
-use super::key_text;
+use super::value_texts;
 
 /// Values by the name of a feature; see [`value_texts`].
 pub type FeatureValues = BTreeMap<String, BTreeSet<String>>;
@@ -35,25 +35,6 @@ pub struct MissingValues {
     pub values: Vec<(Field, BTreeSet<String>)>,
     /// Where the next page begins; `None` at the end, or if no value is missing.
     pub next: Option<Key>,
-}
-
-/// The forms in which a value, or the elements of a list, are compared with their copies. A window may change a number's type.
-pub fn value_texts(value: &Value) -> Vec<String> {
-    match value {
-        Value::List(list) => list.values().flat_map(|it| value_texts(&it)).collect(),
-        Value::Float32(number) => value_texts(&Value::Float64(f64::from(*number))),
-        Value::Float64(number) => vec![key_text(value).unwrap_or_else(|| number.to_string())],
-        Value::Int64(_) => {
-            // Windows such as `max` return the nearest float.
-            let rounded = value.as_number().and_then(|it| key_text(&Value::Float64(it)));
-            let mut texts: Vec<String> = key_text(value).into_iter().chain(rounded).collect();
-            texts.dedup();
-            texts
-        }
-        // A flag identifies nobody.
-        Value::Bool(_) => Vec::new(),
-        other => Vec::from_iter(key_text(other)),
-    }
 }
 
 impl ValueScan {
@@ -107,20 +88,4 @@ pub(super) fn ids_with_copies(rows: &ServedRows, copies: &FeatureValues) -> BTre
         }
     }
     ids
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_number_has_one_text_in_all_types() {
-        assert_eq!(value_texts(&Value::Int32(7)), ["7"]);
-        assert_eq!(value_texts(&Value::Float64(7.0)), ["7"]);
-        assert_eq!(value_texts(&Value::Float32(0.1)), ["0.10000000149011612"]);
-        assert_eq!(value_texts(&Value::Int64(7)), ["7"]);
-        let texts = value_texts(&Value::Int64((1 << 53) + 1));
-        assert_eq!(texts, ["9007199254740993", "9007199254740992"]);
-        assert_eq!(value_texts(&Value::Null), [""; 0]);
-    }
 }

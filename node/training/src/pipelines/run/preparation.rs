@@ -1,6 +1,7 @@
 //! The stages of a run before its gate: the training set, the training job and the holdout set.
 
 use covey_auth::work::RunAccess;
+use covey_datasets::dataset;
 use covey_features::prediction_log::{SAMPLED_LOG_WARNING, UNLOGGED_WARNING};
 use covey_registry::registry;
 use covey_runtime::caller::Caller;
@@ -23,7 +24,7 @@ impl RunExecutor {
     /// Builds the training set of the candidate, and submits the training job.
     pub(super) async fn build(&self, run: &PipelineRun) -> Result<Step, Failure> {
         let pipeline = &run.pipeline;
-        let caller = self.caller(run, "training set");
+        let caller = self.builder(run, "training set");
         let champion = if pipeline.champion_features {
             champions::newest(&self.context, &caller, pipeline).await?
         } else {
@@ -98,8 +99,10 @@ impl RunExecutor {
         };
         let caller = self.caller(run, "hold-out set");
         let name = &run.pipeline.dataset;
-        let training =
-            covey_datasets::dataset::manifest(&self.context, &caller, name, Some(dataset_version)).await?;
+        // Only its definition is needed, so it may have been erased.
+        let training = stored_manifest(&self.context, &caller, name, dataset_version).await?;
+        let training = training
+            .ok_or_else(|| Failure::not_found("dataset", format!("{name} version {dataset_version}")))?;
         let mut spec = ranges::holdout(&run.pipeline, &training.spec)?;
         keep_join_keys(&mut spec, &self.context.control.current(), &training);
         let revision = if run.pipeline.champion_features { training.service_revision } else { None };
@@ -116,6 +119,28 @@ impl RunExecutor {
             .await
     }
 
+    /// The holdout set of the gate. If an erasure has removed it, this is its successor or a new build.
+    pub(super) async fn holdout(&self, run: &PipelineRun, version: u64) -> Result<DatasetManifest, Failure> {
+        let caller = self.builder(run, "hold-out set");
+        let name = run.pipeline.holdout_dataset();
+        let failure = match dataset::newest_successor(&self.context, &caller, &name, version).await {
+            Err(failure) if dataset::is_lost_to_erasure(&failure) => failure,
+            found => return found,
+        };
+        let erased = stored_manifest(&self.context, &caller, &name, version)
+            .await?
+            .ok_or(failure)?;
+        let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&erased.spec)).await?;
+        let built = self.build_set(
+            &run.pipeline,
+            &access,
+            caller,
+            erased.spec,
+            erased.service_revision,
+        );
+        Ok(built.await?.0)
+    }
+
     async fn build_holdout(
         &self,
         run: &PipelineRun,
@@ -123,7 +148,7 @@ impl RunExecutor {
         revision: Option<u64>,
         candidate: u64,
     ) -> Result<Step, Failure> {
-        let caller = self.caller(run, "hold-out set");
+        let caller = self.builder(run, "hold-out set");
         let access = RunAccess::authorize(&self.authorizer, &run.pipeline, Some(&spec)).await?;
         let (holdout, warnings) = match self
             .build_set(&run.pipeline, &access, caller, spec, revision)

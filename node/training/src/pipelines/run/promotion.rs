@@ -35,8 +35,7 @@ impl RunExecutor {
     ) -> Result<Step, Failure> {
         let pipeline = &run.pipeline;
         let caller = self.caller(run, "promotion");
-        let name = pipeline.holdout_dataset();
-        let holdout = covey_datasets::dataset::manifest(&self.context, &caller, &name, Some(holdout)).await?;
+        let holdout = self.holdout(run, holdout).await?;
         let trial = Trial {
             executor: self,
             run,

@@ -123,6 +123,7 @@ READS = [
     Request("Features/CheckDataset", lambda t: {"spec": {"name": t["dataset"], **_view_spine(t)}}),
     Request("Features/ListDatasets", shows=[OBJECT, ROWS, PII, LABEL]),
     Request("Features/ListDatasets", lambda t: {"name": t["logset"], "chunks_of": 0}, shows=[ROWS, PII]),
+    Request("Features/ListErasures"),
     Request("Features/PlanErasure", lambda t: {"entities": table(card=t.project.card())}, shows=[OBJECT]),
     Request("Features/ExportSuppressionList", reveals=PII),
     Request("Sources/ListSources", shows=[OBJECT]),

@@ -178,6 +178,7 @@ def plan_an_erasure(a: Actor) -> None:
     # Only the first cluster has unshared rows of this card.
     a.call("Features/PlanErasure", ERASERS, entities=table([{"card": "c0"}]), rewrite_datasets=True)
     a.call("Features/PlanErasure", ERASERS, entities=table([{"zone": 1}]))
+    a.call("Features/ListErasures", ERASERS)
 
 
 def erase(a: Actor) -> None:

@@ -5,6 +5,7 @@ use covey_state::catalog::load::LoadCommand;
 use covey_state::catalog::transformation::Expression;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
+use covey_state::governance::lifecycle::LifecycleCommand;
 use covey_state::jobs::dataset::ExampleFilter;
 use covey_state::jobs::pipeline::{Cause, Pipeline};
 use covey_state::monitoring::monitor::{Alert, AlertAction, DriftReport};
@@ -24,7 +25,7 @@ use crate::suite::outbox::claim;
 use crate::suite::retraining::{RETEST, drift, first_run, start};
 use crate::suite::sequence_claims;
 use crate::suite::world::{START, TestGroup};
-use crate::suite::{builds, combined, event_rules, last_copies, samples};
+use crate::suite::{builds, combined, erasure_jobs, event_rules, last_copies, samples};
 
 fn alert(run: Result<u64, String>) -> Command {
     Command::ReportDrift {
@@ -228,6 +229,22 @@ fn commands() -> Vec<(&'static str, Command)> {
     ]
 }
 
+fn maintenance_commands() -> [(&'static str, Command); 4] {
+    [
+        ("Erase.Begin", erasure_jobs::begin()),
+        ("Erase.Progress", erasure_jobs::progress("rows")),
+        ("Erase.End", erasure_jobs::end()),
+        (
+            "Lifecycle.CountBackfill",
+            Command::Lifecycle(LifecycleCommand::CountBackfill {
+                view: "cards".to_owned(),
+                schema_version: 2,
+                rows: 7,
+            }),
+        ),
+    ]
+}
+
 /// The commands of sources and prediction logs, and a deployment that limits its input lag.
 fn ingestion_commands() -> [(&'static str, Command); 4] {
     let rows = [samples::payment("c1", 0, 2.5)];
@@ -249,7 +266,7 @@ fn all_commands() -> impl Iterator<Item = (&'static str, Command)> {
     commands()
         .into_iter()
         .chain(skip_commands())
-        .chain(ingestion_commands())
+        .chain(ingestion_commands().into_iter().chain(maintenance_commands()))
         .chain(review_commands())
 }
 
@@ -345,6 +362,11 @@ pub(super) fn encodings() -> Lines {
     lines.insert(
         ["record", "Skipped", "numbered"].map(str::to_owned),
         skipped_entry(),
+    );
+    let erasure = minicbor::to_vec(covey_state::Record::from(erasure_jobs::job()));
+    lines.insert(
+        ["record", "Erasure", "numbered"].map(str::to_owned),
+        hex::encode(erasure.expect("records can be encoded")),
     );
     let mut group = TestGroup::at_version(ClusterVersion::V5, first_run(drift(0)));
     for (name, command) in all_commands() {
