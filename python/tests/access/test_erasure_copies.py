@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 
 import pandas as pd
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
-from support.launcher import Cluster, cli, wait_until
+from support.launcher import Cluster, cli, wait_for, wait_until
 
 import covey
 from covey.expressions.events import Events
@@ -20,6 +21,12 @@ pytestmark = pytest.mark.filterwarnings("ignore::UserWarning")
 
 # They share no substrings, which compression would replace.
 CUSTOMER, DEVICE, STREET = "Kq7ZxW93mVb2", "Hy5TnR81pLc4", "Jd6GsF02wQe8"
+# A customer, a device and a street for each of several erasures.
+PEOPLE = [
+    (CUSTOMER, DEVICE, STREET),
+    ("Bv4XmU67kYa9", "Nf3CiO25zEr1", "Pw8AhD40tMj5"),
+    ("Rg2LoS59xIu3", "Tz1VbK74qNd6", "Wc9EyH38fGs0"),
+]
 LATITUDE = 52.123456789
 ERASED = 7
 
@@ -56,7 +63,7 @@ def finished_rows(cluster: Cluster, job: str) -> int:
     return int(found[0]) if found else 0
 
 
-def files_with_secrets(directory: Path) -> list[str]:
+def files_with_secrets(directory: Path, secrets: Sequence[str] = PEOPLE[0]) -> list[str]:
     """Searches the bytes of all files but the databases' file lists, and the rows of Parquet files."""
     found = []
     for path in directory.rglob("*"):
@@ -66,7 +73,7 @@ def files_with_secrets(directory: Path) -> list[str]:
             content = path.read_bytes()
             if content.endswith(b"PAR1"):
                 content += str(pq.read_table(pa.BufferReader(content)).to_pylist()).encode()
-            found += [f"{it} in {path}" for it in (CUSTOMER, DEVICE, STREET) if it.encode() in content]
+            found += [f"{it} in {path}" for it in secrets if it.encode() in content]
     return found
 
 
@@ -96,6 +103,68 @@ def test_no_file_keeps_a_value_of_a_list_window_or_the_key_of_another_entity(
     assert planned.erased[("training set rows", "later version 1")] == 2
     assert report.erased[("training set rows", "later version 1")] == 2
     wait_until(lambda: not files_with_secrets(tmp_path))
+
+
+def order(number: int, shop: str, person: Sequence[str] = ("c1", "d1", "High St")) -> dict[str, object]:
+    """An order without a label, after those of `orders`."""
+    time = pd.Timestamp("2025-01-03") + pd.Timedelta(hours=number)
+    customer, device, street = person
+    own = {"id": number, "ts": time, "shop": shop, "customer": customer, "device": device, "street": street}
+    return {**own, "item": "tea", "latitude": 1.5, "account": 5}
+
+
+def test_repeated_erasures_leave_no_marker_of_any_expression_object(cluster: Cluster, tmp_path: Path) -> None:
+    """The first erasure builds the value index. The others depend on the writes that have updated it."""
+    client = cluster.client
+    events = stream(client)
+    shop = events.by("shop")
+    lists = {"streets": shop["street"].last_n(2, "7d"), "regulars": shop["customer"].top_k(3, "7d")}
+    counts = [events.by(it).count("7d") for it in ("customer", "device")]
+    # A model's files are not erased, so it reads no marker.
+    model = events.training_set(counts, label="y", name="inputs").train("naive_bayes")
+    # Outputs and logs have no stored lists, so `previous` copies a marker into logs and retry results.
+    outputs = {f"{name}_count": window.length() for name, window in lists.items()}
+    endpoint = model.deploy(outputs={**outputs, "previous": shop["street"].first("90m", step="1m")})
+
+    def record(event: dict[str, object]) -> covey.Predictions:
+        return endpoint.score(event, record=True, request_id=f"request-{event['id']}")
+
+    def logged_ids() -> set[str]:
+        return set(client.prediction_log(endpoint.name)["id"].to_pylist())
+
+    unrelated = order(50, "elsewhere")
+    record(unrelated)
+    kept = wait_for(logged_ids, bool)
+    for number, person in enumerate(PEOPLE, start=1):
+        customer, _, street = person
+        first, place = 100 * number, f"shop-{number}"
+        # This order becomes the person's by a correction.
+        for stored in (order(first, place), order(first, place, person)):
+            client.events("orders", [stored])
+        own = order(first + 1, place, person)
+        recorded = order(first + 2, place)
+        scored = {**recorded, "id": first + 3}
+        record(own)
+        for result in (record(recorded), endpoint.score(scored)):
+            assert result["previous"].to_pylist() == [street]
+        wait_for(logged_ids, lambda ids: len(ids) == len(kept) + 3)
+        endpoint.label([own["id"], recorded["id"]])
+        for name, marker in (("streets", street), ("regulars", customer)):
+            events.training_set([*counts, lists[name]], label="y", name=f"{name}_{number}")
+            examples = {it["id"]: it for it in pa.table(client.dataset(f"{name}_{number}")).to_pylist()}
+            assert marker in str(examples[recorded["id"]])
+        assert all(files_with_secrets(tmp_path, [it]) for it in person)
+
+        report = client.erase({"customer": customer}, rewrite_datasets=number != 2)
+
+        wait_for(partial(files_with_secrets, tmp_path, person), lambda found: not found)
+        assert logged_ids() == kept
+        assert report.erased["receipts", endpoint.name] == 2
+        # The other customer's retry would return the street.
+        with pytest.raises(covey.StateError, match="erased"):
+            record(recorded)
+        assert record(unrelated).replayed
+    assert files_with_secrets(tmp_path, [it for person in PEOPLE for it in person]) == []
 
 
 def test_a_set_with_a_copied_number_is_erased_and_one_with_statistics_is_kept(cluster: Cluster) -> None:
