@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -154,3 +155,27 @@ def test_a_pipeline_run_succeeds_while_erasures_remove_its_sets(tmp_path: Path):
         client.erase({"card": "card-2"})
         assert client.wait_for_pipeline("refresh", number)["stage"] == "promoted"
         assert any("model `fraud@1`" in it for it in client.erase({"card": "card-1"}).left)
+
+
+def test_a_champion_is_compared_after_its_training_set_was_rewritten(tmp_path: Path):
+    rows = payments(3_000, cards=50)
+    with covey.start(tmp_path / "node", timeout=60) as client:
+        _, data = training_set(client, rows[:1_500])
+        pipeline = covey.Pipeline(
+            name="refresh",
+            model="fraud",
+            alias="champion",
+            dataset=data.name,
+            algorithm="logistic_regression",
+            holdout="5h",
+            gate=covey.Gate("auc", margin=0.4),
+            cooldown="0s",
+        )
+        # The set's declared range covers the later rows too.
+        champion = data.train(parameters={"trees": 5})
+        client.set_alias(champion.model, "champion", champion.version)
+        client.apply(replace(pipeline, model=champion.model))
+        client.events("payments", rows[1_500:], id="id", time="at")
+        client.erase({"card": "card-1"}, rewrite_datasets=True)
+        number = client.start_pipeline("refresh", as_of=rows["at"].max())["number"]
+        assert client.wait_for_pipeline("refresh", number)["stage"] == "kept"

@@ -40,6 +40,15 @@ pub(super) async fn unseen_rows(
         )),
         Err(Failure::NotFound { .. }) => Ok(None),
         Err(Failure::Rejected(Rejection::WrongState { .. })) => {
+            match covey_datasets::dataset::newest_successor(context, caller, name, *version).await {
+                Ok(successor) => {
+                    return rows_outside_successor(context, &successor, holdout)
+                        .await
+                        .map(Some);
+                }
+                Err(failure) if failure.is_transient() => return Err(failure),
+                Err(_) => {}
+            }
             match stored_manifest(context, caller, name, *version).await? {
                 Some(erased) => Ok(Some(rows_outside_erased(context, &erased, holdout).await?)),
                 None => Ok(None),
@@ -119,6 +128,19 @@ async fn last_fitted_time(
     };
     let (_, time, _) = times.select_nth_unstable_by(last, f64::total_cmp);
     Ok(Some(*time as i64))
+}
+
+/// A rewritten training set no longer shows where the champion's own holdout began, so this excludes all its times.
+async fn rows_outside_successor(
+    context: &Context,
+    successor: &DatasetManifest,
+    holdout: &DatasetManifest,
+) -> Result<Range<u64>, Failure> {
+    let Some(known) = span(context, successor).await? else {
+        return Ok(0..holdout.rows);
+    };
+    let times = crate::column(context, holdout, holdout.spec.time_column()).await?;
+    Ok(rows_outside(&times, known))
 }
 
 /// The exact times of an erased training set are lost with its file, so this excludes its declared range up to its creation.
