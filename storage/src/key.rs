@@ -58,7 +58,7 @@ pub(crate) mod tag {
     pub(crate) const OUTCOME: u8 = 28;
     pub(super) const PIPELINE_RUN: u8 = 29;
     pub(crate) const LATEST: u8 = 30;
-    pub(super) const HISTORY: u8 = 31;
+    pub(crate) const HISTORY: u8 = 31;
     pub(super) const TILE: u8 = 32;
     pub(super) const DRIFT_BOOK: u8 = 33;
     pub(super) const DRIFT_OPEN: u8 = 34;

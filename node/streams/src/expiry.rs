@@ -1,6 +1,7 @@
 //! Deletes the expired events of stored streams. Runs on the leader of each group.
 //!
 //! Compactions drop expired history, but keep each entity's current row. In a stream, that would be one row for every event.
+//! In its views, the current row of an idle entity would keep the values of an event that no erasure can find any more.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use std::time::Duration;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::StreamCommand;
-use covey_state::{GroupId, Key, Record, Timestamp, ViewId};
+use covey_state::{ClusterFeature, GroupId, Key, Record, Timestamp, Value, ViewId};
 
 use futures::future::join_all;
 
@@ -25,11 +26,34 @@ const SCAN_MICROS_MAX: i64 = 6 * covey_state::time_span::HOUR;
 /// A node scans its groups at once. They share the rows of one command, but each reads at least this many at a time.
 const PAGE_ROWS_MIN: usize = 128;
 
+/// What expires in a view.
+#[derive(Clone, Copy)]
+struct Cutoff {
+    /// The time of the stream's oldest retained event.
+    oldest: Timestamp,
+    /// Whether its rows only lose their values.
+    is_derived: bool,
+}
+
 /// The progress of one node.
 #[derive(Default)]
 pub struct Expiry {
     /// The time of each group's last complete scan.
     scanned: BTreeMap<GroupId, Timestamp>,
+}
+
+impl Cutoff {
+    /// Whether an entity's current row or replacement record is due.
+    fn covers(self, record: &Record) -> bool {
+        match record {
+            Record::Row(row) => {
+                let is_cleared = self.is_derived && row.values.iter().all(Value::is_null);
+                row.event_time < self.oldest && !is_cleared
+            }
+            Record::Replacement(it) => !self.is_derived && it.created_time < self.oldest,
+            _ => false,
+        }
+    }
 }
 
 impl Expiry {
@@ -39,18 +63,28 @@ impl Expiry {
         if catalog.is_fenced() {
             return Ok(());
         }
-        let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Timestamp>>::new();
+        let mut due = BTreeMap::<GroupId, BTreeMap<ViewId, Cutoff>>::new();
+        let cluster = catalog.cluster();
+        let clears_views = cluster.is_some_and(|it| it.version.supports(ClusterFeature::TargetedErasure));
         let mut pause = SCAN_MICROS_MAX;
         for stream in stored(&*catalog) {
             let Some(retention) = stream.definition.retention_micros else {
                 continue;
             };
             pause = (retention / SCANS_PER_RETENTION).clamp(SCAN_MICROS_MIN, pause);
-            for group in catalog.slots().groups(stream.span) {
-                if groups.leads(group) {
-                    due.entry(group)
-                        .or_default()
-                        .insert(stream.id, stream.stored_since(now));
+            let mut views = vec![stream];
+            if clears_views {
+                views.extend(catalog.derived_from(stream));
+            }
+            for view in views {
+                let cutoff = Cutoff {
+                    oldest: stream.stored_since(now),
+                    is_derived: view.is_derived(),
+                };
+                for group in catalog.slots().groups(view.span) {
+                    if groups.leads(group) {
+                        due.entry(group).or_default().insert(view.id, cutoff);
+                    }
                 }
             }
         }
@@ -62,7 +96,7 @@ impl Expiry {
         let page_rows = (ROWS_MAX / due.len().max(2)).max(PAGE_ROWS_MIN);
         let scans = due
             .iter()
-            .map(|(group, oldest)| expire(groups, *group, oldest, page_rows));
+            .map(|(group, cutoffs)| expire(groups, *group, cutoffs, page_rows));
         let mut result = Ok(());
         for (&group, scanned) in due.keys().zip(join_all(scans).await) {
             match scanned {
@@ -77,11 +111,10 @@ impl Expiry {
     }
 }
 
-/// `oldest` has the time of each stream's oldest retained event.
 async fn expire(
     groups: &dyn Groups,
     group: GroupId,
-    oldest: &BTreeMap<ViewId, Timestamp>,
+    cutoffs: &BTreeMap<ViewId, Cutoff>,
     page_rows: usize,
 ) -> Result<(), Error> {
     for first in [Key::Latest, Key::Replacement] {
@@ -97,13 +130,10 @@ async fn expire(
                 .pop()
                 .map(|(key, _)| key);
             for (key, record) in page {
-                let (id, stream, time) = match (key, record) {
-                    (Key::Latest(id, stream), Record::Row(row)) => (id, stream, row.event_time),
-                    (Key::Replacement(id, stream), Record::Replacement(it)) => (id, stream, it.created_time),
-                    _ => continue,
-                };
-                if oldest.get(&stream).is_some_and(|oldest| time < *oldest) {
-                    expired.entry(stream).or_default().push(id);
+                if let Key::Latest(id, view) | Key::Replacement(id, view) = key
+                    && cutoffs.get(&view).is_some_and(|it| it.covers(&record))
+                {
+                    expired.entry(view).or_default().push(id);
                 }
             }
             // The next page must fit into the same command.

@@ -113,7 +113,8 @@ pub enum StreamCommand {
     /// Data: stores a cursor under [`crate::Key::Derivation`].
     #[n(3)]
     Advance(#[n(0)] ViewId, #[n(1)] ViewId, #[n(2)] DerivationCursor),
-    /// Data: deletes the current rows of those of a stream's events that have expired.
+    /// Data: deletes the current rows of those of a stream's events that have expired. Since cluster version 5, it also takes the entities of
+    /// a derived view, whose expired current rows lose their values.
     #[n(4)]
     Expire(
         #[n(0)] ViewId,

@@ -68,6 +68,8 @@ impl RetentionFilter {
 /// Whether everything under a key is older than the retention of its view.
 pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, stored_key: &[u8], value: &[u8]) -> bool {
     let (view, newest) = match key {
+        // A key of the value index has no value, and lists a single row.
+        Key::History(_, view, version) if value.is_empty() => (view, version.0.event_time),
         Key::History(_, view, oldest)
             if cutoffs
                 .get(view)

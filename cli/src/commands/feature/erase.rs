@@ -196,7 +196,7 @@ fn print_nodes(reply: &v1::EraseEntitiesReply, mode: Mode) {
             "except for the items listed above, "
         };
         print_notice(&format!(
-            "{exception}the erased values are no longer in any file on {}; a join key can remain in a file list until the node restarts",
+            "{exception}the erased values are no longer in any file on {}; a join key or an ID can remain in a file list until the node restarts",
             done.join(", ")
         ));
     }

@@ -83,7 +83,7 @@ fn too_large(facts: &Facts) -> Option<Finding> {
     let names = matching_groups(facts, |group| group.bytes > GROUP_GIB_MAX << 30)?;
     let what =
         format!("larger than the supported {GROUP_GIB_MAX} GiB, so a lost replica returns slowly: {names}");
-    let next = "`covey namespace auto-split NAME --size-mib 16384` keeps a namespace's groups below that";
+    let next = "`covey namespace auto-split NAME --size-mib 16384` keeps a namespace's groups below that, up to its `--max-groups`";
     Some(finding(Severity::Warning, CLUSTER, what, next))
 }
 

@@ -16,7 +16,7 @@ use covey_state::jobs::dataset::Spine;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionSpec;
 use covey_state::serving::receipt::key_digest;
-use covey_state::{GroupId, Key, Timestamp, Value};
+use covey_state::{GroupId, Timestamp, Value};
 
 use super::datasets::{self, DatasetFindings};
 use super::predictions::Predictions;
@@ -71,8 +71,8 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
                 found.add(stream, id, None, true);
             }
         }
-        for scan in streams::scans(run, stream) {
-            let is_current = matches!(scan.from, Key::Latest(..));
+        for scan in streams::scans_with_expired(run, stream) {
+            let is_current = scan.finds_current();
             for (id, row) in streams::scan_stream(run, stream, scan).await? {
                 found.add(stream, &id, Some(row.event_time), is_current);
                 found.rows.push((id, row.values));

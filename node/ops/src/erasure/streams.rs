@@ -6,6 +6,7 @@
 //! Invariant: an event leaves the views before it leaves the stream, because a repeated erasure finds it only there. Since cluster
 //! version 5, the stream withholds it meanwhile, so that no derivation brings it back.
 
+mod expired;
 mod lost;
 mod search;
 
@@ -31,7 +32,7 @@ use covey_state::{ClusterFeature, Command, GroupId, Timestamp};
 
 pub(super) use self::lost::LostEvents;
 use self::search::Matches;
-pub(super) use self::search::{scan_stream, scans};
+pub(super) use self::search::{scan_stream, scans, scans_with_expired};
 use super::Run;
 use super::concurrency::concurrently;
 use super::datasets;
@@ -84,7 +85,9 @@ pub(super) async fn erase(
         let matches = search::find(run, stream, lost.reachable(run, stream), departures.clone()).await?;
         erase_letters(run, stream, fields, &views, &matches.found, report).await?;
         report_found(run, stream, &views, &matches.found, report).await?;
+        expired::report(run, stream, report);
         if !run.options.dry_run {
+            expired::erase(run, stream, &views, &matches, report).await?;
             erase_found(run, stream, &matches, report).await?;
             if rebuilds(run, stream) && !matches.found.ids().is_empty() {
                 // The reconciliation may have rebuilt a found version under another key meanwhile. It does so only once.

@@ -86,7 +86,7 @@ impl MaintenanceMetrics {
         )?;
         let sequence = family(
             "covey_maintenance_commits_in_sequence_total",
-            "The longest chain of those entries in which each began after the previous one had committed.",
+            "The longest chain of maintenance log entries in which each began after the previous one had committed.",
         )?;
         let counters = |label: &str| WorkCounters {
             keys_scanned: keys.with_label_values(&[label]),

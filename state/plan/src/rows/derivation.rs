@@ -472,6 +472,9 @@ pub(super) fn store(draft: &mut Draft<'_>, write: &Write<'_>, derivation: Deriva
 fn expire(draft: &mut Draft<'_>, stream: ViewId, events: &[EntityKey]) -> Result<(), PlanError> {
     check_limit(events.len(), ROWS_MAX, "events that expire at once")?;
     let head = require_head(draft, stream)?;
+    if head.is_derived() && draft.version.supports(ClusterFeature::TargetedErasure) {
+        return clear_expired_rows(draft, &head, events);
+    }
     let oldest = if head.definition.stores_stream() {
         head.stored_since(draft.now)
     } else {
@@ -489,6 +492,24 @@ fn expire(draft: &mut Draft<'_>, stream: ViewId, events: &[EntityKey]) -> Result
         let event = draft.get::<Event>(&Key::Event(id.clone(), stream, EntityKey(Vec::new())))?;
         if oldest > Timestamp::MIN && event.is_none_or(|it| !it.is_retained(oldest)) {
             draft.delete(Key::Replacement(id.clone(), stream));
+        }
+    }
+    Ok(())
+}
+
+/// A derived view keeps each entity's current row. Once the stream has lost its event, no erasure would find its values.
+fn clear_expired_rows(
+    draft: &mut Draft<'_>,
+    head: &InstalledView,
+    entities: &[EntityKey],
+) -> Result<(), PlanError> {
+    check_owned(draft, entities.iter())?;
+    let oldest = head.stored_since(draft.now);
+    for entity in entities {
+        let key = Key::Latest(entity.clone(), head.id);
+        if let Some(mut row) = draft.get::<Row>(&key)?.filter(|it| it.event_time < oldest) {
+            row.values.fill(Value::Null);
+            draft.put(key, row);
         }
     }
     Ok(())

@@ -37,6 +37,8 @@ pub enum IndexedField {
     Receipts,
     /// The minute in which each entry of the suppression list last changed.
     SuppressionChanges,
+    /// A field of the history of a stored stream with a retention, where an expired event stays until a compaction.
+    EventHistory(ViewId, Field),
 }
 
 impl Term {
@@ -63,6 +65,7 @@ impl IndexedField {
             Self::Event(stream, _) => {
                 matches!(key, Key::Latest(_, view) | Key::Replaced(_, view, _) if view == stream)
             }
+            Self::EventHistory(stream, _) => matches!(key, Key::History(_, view, _) if view == stream),
             Self::LoggedKeys | Self::LoggedColumn(_) => matches!(key, Key::Served(..)),
             Self::Outcomes => matches!(key, Key::Outcome(..)),
             Self::Receipts => matches!(key, Key::Response(..)),
@@ -74,7 +77,11 @@ impl IndexedField {
     pub fn terms(&self, key: &Key, record: &Record) -> Vec<Term> {
         let mut terms = Vec::new();
         match (self, key, record) {
-            (Self::Event(_, field), Key::Latest(id, _) | Key::Replaced(id, ..), Record::Row(row)) => {
+            (
+                Self::Event(_, field) | Self::EventHistory(_, field),
+                Key::Latest(id, _) | Key::Replaced(id, ..) | Key::History(id, ..),
+                Record::Row(row),
+            ) => {
                 let id: Vec<Value> = id.0.iter().map(Value::from).collect();
                 add_value(field.value(&id, &row.values), &mut terms);
             }

@@ -33,6 +33,7 @@ pub(super) type Kind = (Table, u8);
 pub(super) const fn kinds(field: &IndexedField) -> &'static [Kind] {
     match field {
         IndexedField::Event(..) => &[(Table::Latest, tag::LATEST), (Table::History, tag::REPLACED)],
+        IndexedField::EventHistory(..) => &[(Table::History, tag::HISTORY)],
         IndexedField::LoggedKeys | IndexedField::LoggedColumn(_) => &[(Table::Records, tag::SERVED)],
         IndexedField::Outcomes => &[(Table::Records, tag::OUTCOME)],
         IndexedField::Receipts => &[(Table::Records, tag::RESPONSE)],

@@ -18,7 +18,7 @@ use super::key_text;
 pub(super) const SCANNED_MAX: usize = 200_000;
 const FOUND_MAX: usize = 1_000;
 
-/// A page of a search in the current or in the replaced rows.
+/// A page of a search in the current rows, the replaced rows or the expired events.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventScan {
     pub stream: ViewId,
@@ -56,6 +56,16 @@ impl EventScan {
         [Key::Latest(first(), view), Key::Replaced(first(), view, newest)]
     }
 
+    /// The first key of the history, which has the expired events until a compaction. Needs cluster version 5.
+    pub fn expired_start_key() -> Key {
+        Key::history_from(EntityKey(Vec::new()), ViewId::new(0), Timestamp::MAX)
+    }
+
+    /// Whether it finds the last versions of events.
+    pub const fn finds_current(&self) -> bool {
+        !matches!(self.from, Key::Replaced(..))
+    }
+
     /// Whether a row of the stream refers to one of the entities.
     pub(super) fn matches(&self, id: &EntityKey, row: &Row) -> bool {
         let id: Vec<Value> = id.0.iter().map(Value::from).collect();
@@ -76,7 +86,8 @@ impl EventScan {
                 return ControlFlow::Break(());
             }
             scanned += 1;
-            if let (Key::Latest(id, view) | Key::Replaced(id, view, _), Record::Row(row)) = (key, record)
+            if let Key::Latest(id, view) | Key::Replaced(id, view, _) | Key::History(id, view, _) = key
+                && let Record::Row(row) = record
                 && *view == self.stream
                 && self.matches(id, row)
             {
@@ -84,6 +95,21 @@ impl EventScan {
             }
             ControlFlow::Continue(())
         })?;
+        if matches!(self.from, Key::History(..)) {
+            found = self.without_current(group, found)?;
+        }
         Ok(EventMatches { found, next })
+    }
+
+    /// Leaves out the events that still have a current row.
+    fn without_current(
+        &self,
+        group: &dyn StateReader,
+        rows: Vec<(EntityKey, Row)>,
+    ) -> Result<Vec<(EntityKey, Row)>, Fault> {
+        let key = |(id, _): &(EntityKey, Row)| Key::Latest(id.clone(), self.stream);
+        let current = group.get_many(&rows.iter().map(key).collect::<Vec<_>>())?;
+        let expired = rows.into_iter().zip(current).filter(|(_, it)| it.is_none());
+        Ok(expired.map(|(row, _)| row).collect())
     }
 }

@@ -116,7 +116,10 @@ fn terms_of(search: &Search) -> Option<Terms> {
     let column = |name: &String| IndexedField::LoggedColumn(name.clone());
     let terms = match search {
         Search::Events(scan) => {
-            let field = IndexedField::Event(scan.stream, *scan.fields.first()?);
+            let field = match scan.from {
+                Key::History(..) => IndexedField::EventHistory(scan.stream, *scan.fields.first()?),
+                _ => IndexedField::Event(scan.stream, *scan.fields.first()?),
+            };
             vec![(field, of_texts(scan.keys.keys().filter_map(|key| key.first())))]
         }
         Search::MissingValues(scan) => {

@@ -13,7 +13,7 @@ use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::row::Row;
 use covey_state::value::Value;
-use covey_state::{GroupId, Key, Timestamp};
+use covey_state::{GroupId, Timestamp};
 use futures::future::try_join_all;
 
 use super::{key_fields, rebuilds};
@@ -27,6 +27,10 @@ pub(super) struct Matches {
     pub(super) found: Found,
     /// Those of the events that do not survive.
     pub(super) tombstones: Tombstones,
+    /// The rows that refer to the entities, each with its event's ID.
+    pub(super) rows: Vec<(EntityKey, Row)>,
+    /// The events of which every version is older than the stream's retention.
+    pub(super) expired: BTreeSet<EntityKey>,
 }
 
 /// A row of the stream that refers to an entity.
@@ -60,12 +64,15 @@ pub(super) async fn find(
     let named = lost.iter().filter(|it| matches!(it, Tombstone::Event(_)));
     let mut found = Found::new(named.map(|it| it.id().clone()).collect(), departures);
     let mut tombstones = Tombstones::new();
+    let matched = rows.iter().map(|it| (it.id.clone(), it.row.clone())).collect();
     for it in rows {
         let event = Tombstone::Event(it.id.clone());
         tombstones.entry(it.entity).or_default().insert(event);
         found.add_match(it.id, it.row, it.is_current);
     }
     let fields = key_fields(run, stream).unwrap_or_default();
+    let oldest = stream.stored_since(run.ctx.clock.now());
+    let mut expired = BTreeSet::new();
     let mut pending = Vec::from_iter(found.ids());
     while !pending.is_empty() {
         for event in read_some(run.ctx, run.caller, stream, &mut pending).await? {
@@ -77,12 +84,20 @@ pub(super) async fn find(
                 }
             }
             found.decide(&event, &fields);
+            if event.lost.is_none() && event.versions.iter().all(|(it, _)| it.row.event_time < oldest) {
+                expired.insert(event.id);
+            }
         }
     }
     for events in tombstones.values_mut() {
         events.retain(|it| !found.survivors.contains(it.id()));
     }
-    Ok(Matches { found, tombstones })
+    Ok(Matches {
+        found,
+        tombstones,
+        rows: matched,
+        expired,
+    })
 }
 
 /// Leaves a recovered group's events to the repetition of a pending erasure. Only all views together know whether they have moved.
@@ -103,8 +118,8 @@ async fn without_undecided(
 async fn matching_rows(run: &Run<'_>, stream: &InstalledView) -> Result<Vec<Match>, Failure> {
     let fields = key_fields(run, stream).unwrap_or_default();
     let mut matches = Vec::new();
-    for scan in scans(run, stream) {
-        let is_current = matches!(scan.from, Key::Latest(..));
+    for scan in scans_with_expired(run, stream) {
+        let is_current = scan.finds_current();
         for (id, row) in scan_stream(run, stream, scan).await? {
             let parts: Vec<Value> = id.0.iter().map(Value::from).collect();
             let entity = fields
@@ -148,6 +163,20 @@ pub(in crate::erasure) fn scans(run: &Run<'_>, stream: &InstalledView) -> Vec<Ev
         }
     }
     scans
+}
+
+/// Like [`scans`], followed by the searches of the expired events that a compaction has yet to remove.
+pub(in crate::erasure) fn scans_with_expired(run: &Run<'_>, stream: &InstalledView) -> Vec<EventScan> {
+    let mut all = scans(run, stream);
+    if run.is_targeted() && stream.retained_since(run.ctx.clock.now()).is_some() {
+        let current = all.iter().filter(|it| it.finds_current());
+        let expired = current.map(|it| EventScan {
+            from: EventScan::expired_start_key(),
+            ..it.clone()
+        });
+        all.extend(expired.collect::<Vec<_>>());
+    }
+    all
 }
 
 pub(in crate::erasure) async fn scan_stream(

@@ -1,0 +1,95 @@
+//! Erases the rows of found events that are older than the retention of a stream or of one of its views. Since cluster version 5.
+//!
+//! Replicas drop expired records at different times, so no command can select one event's expired rows. Each entity with such a row
+//! instead loses all its rows up to that time, which have expired too.
+
+use std::collections::BTreeMap;
+
+use covey_features::stream::Projection;
+use covey_runtime::error::Failure;
+use covey_state::access::ObjectKind;
+use covey_state::catalog::InstalledView;
+use covey_state::entity::EntityKey;
+use covey_state::governance::erasure::Erasure;
+use covey_state::{Timestamp, Value};
+
+use super::propose_to_owners;
+use super::search::Matches;
+use crate::erasure::concurrency::concurrently;
+use crate::erasure::{Report, Run};
+
+/// The event time of each entity's newest row to erase.
+type Newest = BTreeMap<EntityKey, Timestamp>;
+
+/// Erases them in the views, and then in the stream, where a repeated erasure would find them.
+pub(super) async fn erase(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    views: &[&InstalledView],
+    matches: &Matches,
+    report: &Report,
+) -> Result<(), Failure> {
+    if !run.is_targeted() {
+        return Ok(());
+    }
+    let now = run.ctx.clock.now();
+    for view in views {
+        let projection = Projection::new(stream, view)?;
+        let oldest = view.stored_since(now);
+        let mut newest = Newest::new();
+        for (id, row) in matches.rows.iter().filter(|(_, row)| row.event_time < oldest) {
+            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+            if let Some(entity) = projection.entity(&id, &row.values) {
+                raise(&mut newest, entity, row.event_time);
+            }
+        }
+        erase_until(run, view, &newest, report).await?;
+    }
+    // The repetition must still find the copies in the groups that are down.
+    if !run.caller.skipped().is_empty() && !run.is_repetition {
+        return Ok(());
+    }
+    let oldest = stream.stored_since(now);
+    let mut newest = Newest::new();
+    for (id, row) in &matches.rows {
+        if row.event_time < oldest && matches.expired.contains(id) {
+            raise(&mut newest, id.clone(), row.event_time);
+        }
+    }
+    erase_until(run, stream, &newest, report).await
+}
+
+/// Reports that a compaction may have removed an event from the stream before its copies.
+pub(super) fn report(run: &Run<'_>, stream: &InstalledView, report: &mut Report) {
+    if stream.retained_since(run.ctx.clock.now()).is_some() {
+        let subject = (ObjectKind::View, stream.definition.name.as_str());
+        report.unsearched.add(run, subject, |name| {
+            format!("other views' copies of the expired events that stream `{name}` no longer has, until compactions remove them")
+        });
+    }
+}
+
+fn raise(newest: &mut Newest, entity: EntityKey, time: Timestamp) {
+    let known = newest.entry(entity).or_insert(time);
+    *known = time.max(*known);
+}
+
+async fn erase_until(
+    run: &Run<'_>,
+    view: &InstalledView,
+    newest: &Newest,
+    report: &Report,
+) -> Result<(), Failure> {
+    let mut parts = Vec::new();
+    for (entity, until) in newest {
+        parts.push(async move {
+            let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
+                view: view.id,
+                entity: entity.clone(),
+                until: *until,
+            };
+            propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await
+        });
+    }
+    concurrently(parts).await.map(drop)
+}
