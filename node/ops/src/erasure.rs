@@ -8,7 +8,7 @@
 //! old values from its Raft logs, state files and artifact chunks. A model that was trained on the card is only reported, because
 //! versions are immutable.
 //!
-//! If the request is interrupted, another node [resumes](job) it.
+//! If the request is interrupted, another node resumes it (`job.rs`).
 //!
 //! Invariants: nothing is reported as erased before it is committed; a request can be repeated at any time, and covers data added
 //! since; anything that may still hold the entities' data is reported.
