@@ -44,7 +44,8 @@ def showing_fills(run: Runner, views: Collection[str]) -> Iterator[None]:
 
 def _show(catalog: features.Catalog, views: Collection[str], on_progress: progress.ProgressCallback) -> None:
     fills = [it.fill for it in catalog.views if it.definition.name in views and it.HasField("fill")]
-    if not fills:
+    # A node reports no events before it has begun its groups.
+    if not fills or not all(it.events_found for it in fills):
         return
     slowest = min(fills, key=lambda it: it.events_done)
     stage = "filling views, events found so far:" if slowest.has_more else "filling views, events:"
