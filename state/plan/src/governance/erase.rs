@@ -43,19 +43,21 @@ pub(crate) fn erase(draft: &mut Draft<'_>, erasure: &Erasure) -> PlanResult {
         Erasure::RowsUntil { view, entity, until } => {
             crate::governance::erase_until::rows(draft, *view, entity, *until)?
         }
-        Erasure::Events { view, events } => crate::rows::derivation::erase_events(draft, *view, events)?,
+        Erasure::Events { view, events } => {
+            crate::rows::derivation::erasure::erase_events(draft, *view, events)?
+        }
         Erasure::Versions { view, versions } => {
-            crate::rows::derivation::erase_versions(draft, *view, versions)?
+            crate::rows::derivation::erasure::erase_versions(draft, *view, versions)?
         }
         Erasure::DerivedVersions { view, versions } => {
-            crate::rows::derivation::erase_derived_versions(draft, *view, versions)?
+            crate::rows::derivation::erasure::erase_derived_versions(draft, *view, versions)?
         }
         Erasure::Withhold {
             view,
             history,
             versions,
         } => {
-            crate::rows::derivation::withhold(draft, *view, *history, versions)?;
+            crate::rows::derivation::erasure::withhold(draft, *view, *history, versions)?;
             return Ok(CommandOutput::Number(0));
         }
         Erasure::DeadLetters { view, letters } => dead_letters(draft, *view, letters)?,
