@@ -6,7 +6,7 @@ mod corrections;
 use std::collections::BTreeMap;
 
 use covey_cluster::Consistency;
-use covey_features::prediction_log::{VersionClasses, prediction_records};
+use covey_features::prediction_log::{LoggedVersions, prediction_records};
 use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -215,19 +215,23 @@ pub async fn mature_labels(
     let ids: Vec<String> = mature.iter().map(|row| predictions[*row].0.clone()).collect();
     let records = prediction_records(context, caller, deployment, &ids).await?;
     let mut labels = vec![None; predictions.len()];
-    let mut classes = VersionClasses::default();
+    let mut versions = LoggedVersions::default();
     for (row, record) in mature.into_iter().zip(records) {
         let (id, at) = &predictions[row];
         labels[row] = match record {
             Some(PredictionRecord::Served(prediction)) if !is_expected(row, &prediction) => None,
             Some(PredictionRecord::Served(prediction)) => {
-                let classes = classes.load(context, caller, &prediction.version).await?;
+                let classes = versions
+                    .load_classes(context, caller, &prediction.version)
+                    .await?;
                 rule.effective(prediction.label_as_of(u64::MAX), *at, classes)
             }
             Some(PredictionRecord::Waiting(prediction)) => rule.effective(
                 None,
                 *at,
-                classes.load(context, caller, &prediction.version).await?,
+                versions
+                    .load_classes(context, caller, &prediction.version)
+                    .await?,
             ),
             Some(PredictionRecord::Labelled) => {
                 let label = outcome_label(context, caller, deployment, id, *at).await?;

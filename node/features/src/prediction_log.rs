@@ -2,24 +2,27 @@
 //!
 //! A flush has a record with the same key in each group that got some of its rows. The reader scans all groups and merges them.
 
+mod freshness;
 mod lookup;
+mod versions;
 
 use std::collections::{BTreeMap, VecDeque};
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::same_named;
 use covey_state::monitoring::monitor::PredictionRecord;
 use covey_state::monitoring::prediction_log::ServedRows;
-use covey_state::registry::VersionId;
+use covey_state::registry::{VersionId, VersionSpec};
 use covey_state::serving::labels::{EffectiveLabel, LabelRule};
 use covey_state::time_span::DAY;
 use covey_state::{GroupId, Key, Record, Timestamp};
 use futures::future::{BoxFuture, try_join_all};
 
+use self::freshness::Freshness;
 pub use self::lookup::{fresh_layout, layout, pin, prediction_records, records_in};
+pub use self::versions::LoggedVersions;
 
 /// The number of records that are read from a group at once; each has a part of one flush.
 const PAGE_RECORDS: usize = 4;
@@ -56,7 +59,8 @@ pub struct Reader {
     position: RecordPosition,
     /// The first record that is not read; `None` for the end of the time range.
     end: Option<RecordPosition>,
-    classes: VersionClasses,
+    versions: LoggedVersions,
+    freshness: Freshness,
 }
 
 /// The unread records of one group.
@@ -80,40 +84,6 @@ pub struct LabelledRows {
     pub expires_at: Timestamp,
 }
 
-/// The class names of model versions, each read once.
-#[derive(Debug, Default)]
-pub struct VersionClasses(BTreeMap<VersionId, Vec<String>>);
-
-impl VersionClasses {
-    /// The class names of a version; empty if it has none or was deleted.
-    pub async fn load(
-        &mut self,
-        ctx: &Context,
-        caller: &Caller,
-        version: &VersionId,
-    ) -> Result<&[String], Failure> {
-        if !self.0.contains_key(version) {
-            let group = ctx.groups.group_of_name(&version.model);
-            let key = Key::ModelVersion(version.model.clone(), version.number);
-            let classes = match ctx
-                .groups
-                .get(caller, group, key, Consistency::Linearizable)
-                .await?
-            {
-                Some(Record::ModelVersion(stored)) => stored.spec.classes,
-                _ => Vec::new(),
-            };
-            self.0.insert(version.clone(), classes);
-        }
-        Ok(self.loaded(version))
-    }
-
-    /// The class names of a version that was loaded before.
-    pub fn loaded(&self, version: &VersionId) -> &[String] {
-        self.0.get(version).map(Vec::as_slice).unwrap_or_default()
-    }
-}
-
 impl Reader {
     /// Begins with the first day.
     pub fn new(range: PredictionLogRange) -> Self {
@@ -130,13 +100,19 @@ impl Reader {
             range,
             position: first,
             end: None,
-            classes: VersionClasses::default(),
+            versions: LoggedVersions::default(),
+            freshness: Freshness::default(),
         }
     }
 
     /// The class names of a version whose labels have been read.
     pub fn classes(&self, version: &VersionId) -> &[String] {
-        self.classes.loaded(version)
+        self.versions.classes(version)
+    }
+
+    /// A version whose labels have been read; `None` if it was deleted.
+    pub fn version(&self, version: &VersionId) -> Option<&VersionSpec> {
+        self.versions.get(version)
     }
 
     /// Limits a new reader to the records from `start` until before `end`; `None` stands for an end of the time range.
@@ -175,8 +151,10 @@ impl Reader {
             let Some((rows, groups)) = self.next_located(ctx, caller).await? else {
                 return Ok(None);
             };
-            let records = records_in(ctx, caller, &self.range.deployment, &rows.ids, &groups).await?;
-            let classes = self.classes.load(ctx, caller, &rows.version).await?;
+            let deployment = &self.range.deployment;
+            let records =
+                lookup::read_located(ctx, caller, deployment, &rows.ids, &groups, &self.freshness).await?;
+            let classes = self.versions.load_classes(ctx, caller, &rows.version).await?;
             let mut labels = Vec::with_capacity(rows.len());
             let mut expires_at = Timestamp::MAX;
             for (record, group) in records.into_iter().zip(&groups) {
@@ -207,7 +185,7 @@ impl Reader {
         let mut fills = Vec::new();
         for cursor in &mut self.cursors {
             if cursor.needs_page() {
-                fills.push(cursor.fill(ctx, caller, &self.range, self.end));
+                fills.push(cursor.fill(ctx, caller, &self.range, self.end, &self.freshness));
             }
         }
         try_join_all(fills).await?;
@@ -257,12 +235,13 @@ impl Cursor {
         caller: &Caller,
         range: &PredictionLogRange,
         end: Option<RecordPosition>,
+        freshness: &Freshness,
     ) -> Result<(), Failure> {
         while self.buffered.is_empty()
             && let Some((day, number, ordinal)) = self.next
         {
             let from = Key::Served(range.deployment.clone(), day, number, ordinal);
-            let fresh = Consistency::Linearizable;
+            let fresh = freshness.next(caller, self.group);
             let page = ctx
                 .groups
                 .scan(caller, self.group, from, same_named, PAGE_RECORDS, fresh)

@@ -2,14 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use covey_registry::registry;
-use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
-use covey_runtime::error::Failure;
 use covey_runtime::service_plan::ServicePlan;
 use covey_state::Timestamp;
 use covey_state::monitoring::prediction_log::ServedRows;
-use covey_state::registry::{ModelVersion, VersionId};
+use covey_state::registry::{VersionId, VersionSpec};
 use covey_state::serving::comparison::{ENTITY_COLUMNS_MAX, entity_columns};
 
 /// When and for which entities a prediction was made.
@@ -25,8 +22,6 @@ pub(super) struct Origin {
 pub(super) struct EntityColumns {
     /// The join keys of each version's feature service.
     declared: BTreeMap<VersionId, Vec<String>>,
-    /// Whether a version could not be read.
-    pub(super) is_incomplete: bool,
 }
 
 impl Origin {
@@ -60,13 +55,16 @@ impl Origin {
 }
 
 impl EntityColumns {
-    /// The names of the columns that identify the entities of these predictions.
-    pub(super) async fn of(&mut self, context: &Context, caller: &Caller, rows: &ServedRows) -> Vec<String> {
+    /// The names of the columns that identify the entities of these predictions. `spec` is their version, unless it was deleted.
+    pub(super) fn of(
+        &mut self,
+        context: &Context,
+        spec: Option<&VersionSpec>,
+        rows: &ServedRows,
+    ) -> Vec<String> {
         let version = &rows.version;
         if !self.declared.contains_key(version) {
-            let stored = registry::version(context, caller, &version.model, version.number).await;
-            self.is_incomplete |= !matches!(stored, Ok(_) | Err(Failure::NotFound { .. }));
-            let keys = stored.ok().and_then(|stored| join_keys(context, &stored));
+            let keys = spec.and_then(|spec| join_keys(context, spec));
             self.declared.insert(version.clone(), keys.unwrap_or_default());
         }
         let logged = rows.keys.iter().map(|column| &column.name);
@@ -74,7 +72,7 @@ impl EntityColumns {
     }
 }
 
-fn join_keys(context: &Context, version: &ModelVersion) -> Option<Vec<String>> {
-    let plan = ServicePlan::from_catalog(&context.control.current(), version.spec.pinned_service()?).ok()?;
+fn join_keys(context: &Context, version: &VersionSpec) -> Option<Vec<String>> {
+    let plan = ServicePlan::from_catalog(&context.control.current(), version.pinned_service()?).ok()?;
     Some(plan.request_keys().map(|key| key.name.clone()).collect())
 }

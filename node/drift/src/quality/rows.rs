@@ -134,11 +134,8 @@ pub(super) async fn read(
     });
     let mut entity_columns = EntityColumns::default();
     while let Some(batch) = reader.next_labelled(context, caller).await? {
-        let keys = entity_columns.of(context, caller, &batch.rows).await;
+        let keys = entity_columns.of(context, reader.version(&batch.rows.version), &batch.rows);
         rows.add_logged(plan, &batch, &keys)?;
-    }
-    if entity_columns.is_incomplete {
-        rows.valid_until = Timestamp::MIN;
     }
     for group in state.groups.keys() {
         rows.add_outcomes(context, caller, plan, *group, span).await?;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use covey_cluster::Consistency;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -10,6 +9,8 @@ use covey_state::monitoring::monitor::PredictionRecord;
 use covey_state::monitoring::prediction_log::LogLayout;
 use covey_state::{GroupId, Key};
 use futures::future::try_join_all;
+
+use super::freshness::Freshness;
 
 /// The number of ids that are looked up in a group at once.
 const LOOKUP_BATCH_SIZE: usize = 1_000;
@@ -65,7 +66,16 @@ pub async fn prediction_records(
         if rows.is_empty() {
             return Ok(found);
         }
-        read_groups(ctx, caller, deployment, ids, &rows, &mut found).await?;
+        read_groups(
+            ctx,
+            caller,
+            deployment,
+            ids,
+            &rows,
+            &mut found,
+            &Freshness::default(),
+        )
+        .await?;
         round += 1;
     }
 }
@@ -78,12 +88,24 @@ pub async fn records_in(
     ids: &[String],
     groups: &[GroupId],
 ) -> Result<Vec<Option<PredictionRecord>>, Failure> {
+    read_located(ctx, caller, deployment, ids, groups, &Freshness::default()).await
+}
+
+/// Like [`records_in`], as one of a series of reads.
+pub(super) async fn read_located(
+    ctx: &Context,
+    caller: &Caller,
+    deployment: &str,
+    ids: &[String],
+    groups: &[GroupId],
+    freshness: &Freshness,
+) -> Result<Vec<Option<PredictionRecord>>, Failure> {
     let mut rows: BTreeMap<GroupId, Vec<usize>> = BTreeMap::new();
     for (row, group) in groups.iter().enumerate() {
         rows.entry(*group).or_default().push(row);
     }
     let mut found: Vec<Option<PredictionRecord>> = vec![None; ids.len()];
-    read_groups(ctx, caller, deployment, ids, &rows, &mut found).await?;
+    read_groups(ctx, caller, deployment, ids, &rows, &mut found, freshness).await?;
     Ok(found)
 }
 
@@ -95,10 +117,11 @@ async fn read_groups(
     ids: &[String],
     rows: &BTreeMap<GroupId, Vec<usize>>,
     found: &mut [Option<PredictionRecord>],
+    freshness: &Freshness,
 ) -> Result<(), Failure> {
     let mut reads = Vec::new();
     for (group, rows) in rows {
-        reads.push(read_group(ctx, caller, deployment, *group, ids, rows));
+        reads.push(read_group(ctx, caller, deployment, *group, ids, rows, freshness));
     }
     let records = try_join_all(reads).await?;
     for (row, record) in rows.values().flatten().zip(records.into_iter().flatten()) {
@@ -115,6 +138,7 @@ async fn read_group(
     group: GroupId,
     ids: &[String],
     rows: &[usize],
+    freshness: &Freshness,
 ) -> Result<Vec<Option<PredictionRecord>>, Failure> {
     let mut found = Vec::with_capacity(rows.len());
     for rows in rows.chunks(LOOKUP_BATCH_SIZE) {
@@ -124,7 +148,7 @@ async fn read_group(
             .collect();
         let records = ctx
             .groups
-            .get_many(caller, group, keys, Consistency::Linearizable)
+            .get_many(caller, group, keys, freshness.next(caller, group))
             .await?;
         found.extend(
             records
