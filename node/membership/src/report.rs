@@ -12,8 +12,9 @@ use covey_runtime::config::Config;
 use covey_runtime::context::Context;
 use covey_runtime::control::ControlState;
 use covey_runtime::liveness::{HeartbeatRound, LivenessSnapshot};
+use covey_state::catalog::Phase;
 use covey_state::topology::{Node, NodeState, Placement};
-use covey_state::{GroupId, NodeId};
+use covey_state::{ClusterFeature, GroupId, NodeId, ViewId};
 use covey_tls::Identity;
 use futures::future::{BoxFuture, join_all};
 use tokio::time::Instant;
@@ -287,6 +288,14 @@ pub async fn fills(context: &Context, caller: &Caller) -> BTreeMap<u64, v1::Fill
 
 fn local_fills(context: &Context) -> BTreeMap<u64, v1::Fill> {
     let mut fills = BTreeMap::new();
+    for view in views_to_fill(context) {
+        // Until this node has begun its groups, the others have only a part of the total.
+        let pending = v1::Fill {
+            has_more: true,
+            ..v1::Fill::default()
+        };
+        fills.insert(view.get().into(), pending);
+    }
     for progress in context.fills.lock().iter() {
         let fill = v1::Fill {
             events_done: progress.done,
@@ -296,6 +305,31 @@ fn local_fills(context: &Context) -> BTreeMap<u64, v1::Fill> {
         fills.insert(progress.view.get().into(), fill);
     }
     fills
+}
+
+/// The new views of which this node fills a part.
+fn views_to_fill(context: &Context) -> Vec<ViewId> {
+    let catalog = context.control.current();
+    let mut views = Vec::new();
+    if catalog.version().lacks(ClusterFeature::LeaderMaintenance) {
+        return views;
+    }
+    for view in catalog
+        .views
+        .values()
+        .filter(|it| it.is_derived() && it.phase == Phase::Installing)
+    {
+        let stream = view
+            .definition
+            .stream
+            .as_ref()
+            .and_then(|it| catalog.views.get(it));
+        let groups = stream.map(|it| catalog.slots.groups(it.span)).unwrap_or_default();
+        if groups.into_iter().any(|group| context.groups.leads(group)) {
+            views.push(view.id);
+        }
+    }
+    views
 }
 
 /// Whether a node that reports this should lead groups: its clock is trusted, and its disk is not full.
