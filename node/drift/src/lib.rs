@@ -169,25 +169,45 @@ pub fn flush_cluster<'a>(
         if !deployment.is_empty() && !catalog.deployments.contains_key(deployment) {
             return Err(context.control.missing("deployment", deployment));
         }
-        let nodes = catalog
-            .nodes
-            .values()
-            .filter(|node| node.state != NodeState::Removed);
-        let nodes: Vec<NodeId> = nodes.map(|node| node.id).collect();
-        let flush_on_each = async |nodes: Vec<NodeId>, verdicts: ScoreWindows| {
-            let flushed = nodes
-                .into_iter()
-                .map(|node| flush_on(context, caller, node, deployment, verdicts));
-            join_all(flushed).await.iter().flatten().sum::<u64>()
-        };
-        let rows = flush_on_each(nodes.clone(), ScoreWindows::Later).await;
+        let nodes = present_nodes(context);
+        let rows = flush_on_each(context, caller, &nodes, deployment, ScoreWindows::Later).await;
         // Windows are scored only when all counters are in the log, by the leaders of their groups.
         let scoring = match deployment {
             "" => nodes,
             name => context.groups.members(context.groups.group_of_name(name)),
         };
-        Ok(rows + flush_on_each(scoring, ScoreWindows::Now).await)
+        Ok(rows + flush_on_each(context, caller, &scoring, deployment, ScoreWindows::Now).await)
     })
+}
+
+/// Makes every responsive node write its buffered predictions and counters to the log, and scores no windows.
+pub fn flush_buffers<'a>(context: &'a Context, caller: &'a Caller) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        flush_on_each(context, caller, &present_nodes(context), "", ScoreWindows::Later).await;
+    })
+}
+
+fn present_nodes(context: &Context) -> Vec<NodeId> {
+    let catalog = context.control.current();
+    let nodes = catalog
+        .nodes
+        .values()
+        .filter(|node| node.state != NodeState::Removed);
+    nodes.map(|node| node.id).collect()
+}
+
+/// Returns the number of flushed rows.
+async fn flush_on_each(
+    context: &Context,
+    caller: &Caller,
+    nodes: &[NodeId],
+    deployment: &str,
+    verdicts: ScoreWindows,
+) -> u64 {
+    let flushed = nodes
+        .iter()
+        .map(|node| flush_on(context, caller, *node, deployment, verdicts));
+    join_all(flushed).await.iter().flatten().sum()
 }
 
 /// Makes every node write a deployment's buffered predictions to the log. Returns a warning if one does not.

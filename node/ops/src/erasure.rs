@@ -332,7 +332,7 @@ async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFin
     if has_copies {
         // A repeated erasure finds the copies only while the streams have the events.
         run.set_step(Step::Predictions);
-        covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+        covey_drift::flush_buffers(run.ctx, &run.node_caller()).await;
         predictions::erase_copies(run, report).await?;
         records::erase_receipt_copies(run, report).await?;
         if !own_streams.is_empty() {
@@ -348,7 +348,7 @@ async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFin
     skipped::erase(run, report).await?;
     run.set_step(Step::Predictions);
     // Nodes buffer their newest predictions for a few seconds.
-    covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+    covey_drift::flush_buffers(run.ctx, &run.node_caller()).await;
     let deployments = predictions::erase(run, report).await?;
     records::erase_receipts(run, report).await?;
     run.set_step(Step::TrainingSets);
@@ -366,7 +366,7 @@ async fn erase_data(run: &mut Run<'_>, report: &mut Report) -> Result<DatasetFin
         }
     }
     if has_copies {
-        covey_drift::flush_cluster(run.ctx, &run.node_caller(), "").await?;
+        covey_drift::flush_buffers(run.ctx, &run.node_caller()).await;
     }
     // Until now, windows could copy the values again.
     predictions::erase_copies(run, report).await?;

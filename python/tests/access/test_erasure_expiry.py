@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import replace
 from pathlib import Path
 
 import pandas as pd
@@ -86,3 +87,49 @@ def test_an_idle_entity_keeps_no_value_of_an_expired_event(cluster: Cluster):
     declare(client, "5d", "5d")
     cleared = wait_for(lambda: cli(cluster.nodes[0].endpoint, "sql", query), bool, poll=0.5)
     assert cleared == [{"dest": "ATL"}]
+
+
+def test_a_key_is_erased_from_views_and_training_sets_after_its_events_have_left_the_stream(
+    cluster: Cluster, tmp_path: Path
+):
+    def apply(retention):
+        columns = {"id": "int64", "tail": "string"}
+        window = covey.Aggregate("tail", "last_n", "12h", count=3, name="tails")
+        arrivals = covey.FeatureView(
+            "arrivals", "airport", columns, stream="flights", event_key="id", ttl="1d", retention=retention
+        )
+        cluster.client.apply(replace(arrivals, aggregates=[window]))
+        declare(cluster.client, retention, retention)
+
+    def tails(view):
+        return set(cluster.client.history(view)["tail"].to_pylist())
+
+    def listed():
+        return set(cluster.client.dataset("recent").to_pandas()["arrivals__tails"].explode().dropna())
+
+    # With these retentions, a block has the rows of ten days. That of the plane's only flight has retained ones too.
+    today = pd.Timestamp.now("UTC").floor("D")
+    days = next(it for it in range(80, 83) if (today.timestamp() // 86_400 - it - 2) % 10 <= 7)
+    times = pd.date_range(today - pd.Timedelta(days=days + 2), periods=200, freq="3h")
+    rows = pd.DataFrame({"id": range(200), "event_time": times})
+    rows = rows.assign(tail="N2", dest="ORD", mark="plain")
+    rows.loc[0, "tail"] = PLANE
+    rows.loc[rows["id"] % 2 == 1, ["tail", "dest"]] = ["N3", "SFO"]
+    apply("87d")
+    cluster.client.apply(covey.FeatureService("recent", views=[covey.Selection("arrivals", ["tails"])]))
+    cluster.client.push("flights", rows)
+    cluster.client.build_dataset("recent", rows[["dest", "event_time"]][2:20:2], service="recent")
+    apply(f"{days}d")
+    query = "select id from flights where id = 0"
+    wait_for(lambda: cli(cluster.nodes[0].endpoint, "sql", query), lambda it: not it, poll=0.5)
+    # A start tells the compactions what has expired, and the purge of another plane runs them.
+    cluster.restart()
+    cluster.client.erase({"tail": "N3"})
+    assert PLANE not in tails("flights")
+    assert PLANE in tails("arrivals")
+    assert PLANE in listed()
+
+    cluster.client.erase({"tail": PLANE}, rewrite_datasets=True)
+    assert tails("arrivals") == {"N2"}
+    assert listed() == {"N2"}
+    assert not stored_secrets(tmp_path)

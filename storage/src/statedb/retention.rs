@@ -50,7 +50,8 @@ impl RetentionFilter {
         }
     }
 
-    fn should_drop(&self, stored_key: &[u8], value: &[u8]) -> bool {
+    /// For a key of the value index, `stored_key` is that of the listed record.
+    fn should_drop(&self, stored_key: &[u8], value: &[u8], is_index: bool) -> bool {
         let groups = self.cutoffs.read();
         if groups.is_empty() {
             return false;
@@ -59,8 +60,14 @@ impl RetentionFilter {
         let cutoffs = group.and_then(|group| groups.get(&group).map(|cutoffs| (group, cutoffs)));
         cutoffs.is_some_and(|(group, cutoffs)| {
             // Keep corrupt keys, so that a reader reports them.
-            layout::parse_key(group, Table::History, stored_key)
-                .is_ok_and(|key| is_expired(cutoffs, &key, stored_key, value))
+            match layout::parse_key(group, Table::History, stored_key) {
+                Ok(Key::History(_, view, oldest)) if is_index => {
+                    let newest = value_index::newest_listed(value).unwrap_or(oldest.0.event_time);
+                    cutoffs.get(&view).is_some_and(|since| newest < *since)
+                }
+                Ok(key) => is_expired(cutoffs, &key, stored_key, value),
+                Err(_) => false,
+            }
         })
     }
 }
@@ -68,8 +75,6 @@ impl RetentionFilter {
 /// Whether everything under a key is older than the retention of its view.
 pub(super) fn is_expired(cutoffs: &RetentionCutoffs, key: &Key, stored_key: &[u8], value: &[u8]) -> bool {
     let (view, newest) = match key {
-        // A key of the value index has no value, and lists a single row.
-        Key::History(_, view, version) if value.is_empty() => (view, version.0.event_time),
         Key::History(_, view, oldest)
             if cutoffs
                 .get(view)
@@ -99,10 +104,10 @@ pub(super) fn install_filter(table: Table, expired: &Arc<RetentionFilter>, optio
     }
     let filter = Arc::clone(expired);
     let decide = move |_: u32, key: &[u8], value: &[u8]| {
-        // A key of the value index shares the fate of its row, which the row's key decides.
+        // A key of the value index shares the fate of its record.
         let indexed = value_index::indexed_key(key);
         let key = indexed.as_deref().unwrap_or(key);
-        let is_expired = table != Table::Latest && filter.should_drop(key, value);
+        let is_expired = table != Table::Latest && filter.should_drop(key, value, indexed.is_some());
         if is_expired || filter.dropped.removes(key) {
             Decision::Remove
         } else {

@@ -21,7 +21,7 @@ use rocksdb::WriteBatch;
 use serde::{Deserialize, Serialize};
 
 pub use self::build::IndexProgress;
-pub(super) use self::layout::{TABLE, bounds, indexed_key};
+pub(super) use self::layout::{TABLE, bounds, indexed_key, newest_listed};
 pub(super) use self::update::Update;
 use super::view::GroupView;
 use super::{Shared, family};

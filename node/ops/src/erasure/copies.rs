@@ -14,17 +14,20 @@ use covey_state::access::project::project_of;
 use covey_state::catalog::revision::ServiceRevision;
 use covey_state::catalog::stream::{Field, derived};
 use covey_state::catalog::{InstalledView, ViewSelection};
+use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::kinds::WindowValue;
 use covey_state::serving::receipt::key_digest;
 use covey_state::{GroupId, Value};
 use futures::future::try_join_all;
 
-use super::event_log::ErasedEvents;
 use super::records::{find, unexpected_response};
 use super::{Report, Run, streams};
 
 /// Values by the field of a stream.
 type FieldValues = Vec<(Field, BTreeSet<String>)>;
+
+/// Rows of a stream, each with its event's ID.
+type EventRows = [(EntityKey, Vec<Value>)];
 
 /// The erased values that the features of each service may have, in any of its revisions.
 #[derive(Default)]
@@ -43,10 +46,10 @@ impl Copies {
         if !run.is_targeted() {
             return Ok(all);
         }
-        for events in &run.events {
-            let Some(stream) = run.catalog.views.get(&events.stream) else {
-                continue;
-            };
+        let (own, others) = streams::covered(run);
+        for stream in [own, others].concat() {
+            let events = run.events.iter().find(|it| it.stream == stream.definition.name);
+            let rows = events.map(|it| it.rows.as_slice()).unwrap_or_default();
             let mut features = Vec::new();
             for (definitions, _) in &run.lineage.services {
                 let service = &definitions.service.name;
@@ -54,14 +57,15 @@ impl Copies {
                 features.extend(copying.into_iter().map(|(name, field)| (service, name, field)));
             }
             let fields = features.iter().map(|(_, _, field)| *field);
-            let values = erased_values(run, stream, events, values_of(events, fields)).await?;
+            let whole = events.map(|it| it.whole.clone()).unwrap_or_default();
+            let values = erased_values(run, stream, whole, values_of(run, stream, rows, fields)).await?;
             for (service, name, field) in features {
                 if let Some((_, texts)) = values.iter().find(|(it, _)| *it == field) {
                     let known = all.by_service.entry(service.clone()).or_default();
                     known.entry(name).or_default().extend(texts.iter().cloned());
                 }
             }
-            all.holders.extend(holders_of(run, stream, events));
+            all.holders.extend(holders_of(run, stream, rows));
         }
         for (definitions, _) in &run.lineage.services {
             let service = &definitions.service;
@@ -137,14 +141,14 @@ fn filters(features: &FeatureValues) -> Vec<RowFilter> {
 }
 
 /// The digests of the entities under which the stream's views have the events.
-fn holders_of(run: &Run<'_>, stream: &InstalledView, events: &ErasedEvents) -> BTreeSet<u64> {
+fn holders_of(run: &Run<'_>, stream: &InstalledView, rows: &EventRows) -> BTreeSet<u64> {
     let mut digests = BTreeSet::new();
     for view in derived(run.catalog.views.values(), &stream.definition.name) {
         let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
         let Some(fields) = stream.key_fields(&names) else {
             continue;
         };
-        for (id, values) in &events.rows {
+        for (id, values) in rows {
             let id: Vec<Value> = id.0.iter().map(Value::from).collect();
             let key: Option<Vec<String>> = fields.iter().map(|it| key_text(it.value(&id, values))).collect();
             digests.extend(key.map(|key| key_digest(&view.definition.entity, &key)));
@@ -207,15 +211,25 @@ fn selected_copies(
     found
 }
 
-/// The values that the events have in these fields.
-fn values_of(events: &ErasedEvents, fields: impl Iterator<Item = Field>) -> FieldValues {
+/// The values that the erased events have in these fields. Of the events that have expired, only the entities' join keys are known.
+fn values_of(
+    run: &Run<'_>,
+    stream: &InstalledView,
+    rows: &EventRows,
+    fields: impl Iterator<Item = Field>,
+) -> FieldValues {
+    let expires = stream.retained_since(run.ctx.clock.now()).is_some();
+    let scans = if expires { streams::scans(run, stream) } else { Vec::new() };
     let mut all = FieldValues::new();
     for field in fields {
         if all.iter().any(|(known, _)| *known == field) {
             continue;
         }
         let mut texts = BTreeSet::new();
-        for (id, values) in &events.rows {
+        for scan in scans.iter().filter(|it| it.fields == [field]) {
+            texts.extend(scan.keys.keys().flatten().cloned());
+        }
+        for (id, values) in rows {
             let id: Vec<Value> = id.0.iter().map(Value::from).collect();
             texts.extend(value_texts(field.value(&id, values)));
         }
@@ -225,17 +239,17 @@ fn values_of(events: &ErasedEvents, fields: impl Iterator<Item = Field>) -> Fiel
     all
 }
 
-/// Those of the values that no remaining event has.
+/// Those of the values that no remaining event has. The events in `whole` are erased with all their versions.
 async fn erased_values(
     run: &Run<'_>,
     stream: &InstalledView,
-    events: &ErasedEvents,
+    whole: BTreeSet<EntityKey>,
     mut values: FieldValues,
 ) -> Result<FieldValues, Failure> {
     for erased in streams::scans(run, stream) {
         let scan = ValueScan {
             erased,
-            whole: events.whole.clone(),
+            whole: whole.clone(),
             values: values.clone(),
         };
         let searches = stream

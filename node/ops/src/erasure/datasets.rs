@@ -9,6 +9,7 @@ use covey_state::access::ObjectKind;
 use covey_state::governance::erasure::Erasure;
 use covey_state::jobs::dataset::DatasetManifest;
 
+use super::concurrency::{concurrently, in_order, versions_at_once};
 use super::contents::{self, Contents};
 use super::report::title;
 use super::{Finding, Report, Run, rewrite};
@@ -18,6 +19,13 @@ const PASSES_MAX: usize = 8;
 
 /// Whether the examples of each training set version include one of the entities.
 pub(super) type DatasetFindings = BTreeMap<(String, u64), Finding>;
+
+/// What happens to a version.
+enum Change {
+    None,
+    Erase,
+    Rewrite(Contents),
+}
 
 /// Erases or rewrites the versions that hold one of the entities, unless `findings` has them. Adds the findings from before these changes.
 pub(super) async fn erase(
@@ -36,7 +44,10 @@ pub(super) async fn erase(
             return Ok(());
         }
         let mut to_rewrite: BTreeMap<String, Vec<(DatasetManifest, Contents)>> = BTreeMap::new();
-        for manifest in manifests {
+        let mut to_erase = Vec::new();
+        let searches = manifests.iter().map(|it| search(run, it)).collect();
+        let searched = in_order(searches, versions_at_once(manifests.iter())).await;
+        for (manifest, searched) in manifests.into_iter().zip(searched) {
             if pass > 0
                 && run.options.rewrite_datasets
                 && let Some(rewrite) = manifest.rewritten
@@ -49,13 +60,17 @@ pub(super) async fn erase(
                 };
                 report.record_rewrite(run, added);
             }
-            let (finding, contents) = erase_version(run, &manifest, report).await?;
+            let (finding, change) = decide(run, &manifest, searched, report);
             let name = manifest.spec.name.clone();
             findings.insert((name.clone(), manifest.version), finding);
-            if let Some(contents) = contents {
-                to_rewrite.entry(name).or_default().push((manifest, contents));
+            match change {
+                Change::None => {}
+                Change::Erase => to_erase.push(manifest),
+                Change::Rewrite(contents) => to_rewrite.entry(name).or_default().push((manifest, contents)),
             }
         }
+        let shared = &*report;
+        concurrently(to_erase.iter().map(|it| erase_version(run, it, shared)).collect()).await?;
         for (name, versions) in to_rewrite {
             let newest = findings
                 .range((name.clone(), 0)..=(name.clone(), u64::MAX))
@@ -78,41 +93,46 @@ pub(super) fn leave(run: &Run<'_>, manifest: &DatasetManifest, reason: &str, rep
         });
 }
 
-/// Searches a version, and erases it if it holds the entities. If it is to be rewritten instead, returns its contents.
-async fn erase_version(
+/// Returns `None` for a version that was erased earlier.
+async fn search(run: &Run<'_>, manifest: &DatasetManifest) -> Option<Result<Contents, Failure>> {
+    if manifest.erased_at.is_some() {
+        return None;
+    }
+    // The future is large, and most versions are erased.
+    Some(Box::pin(contents::search(run, manifest)).await)
+}
+
+/// Decides about a version from its [`search`], and reports one that stays although it may hold the entities.
+fn decide(
     run: &Run<'_>,
     manifest: &DatasetManifest,
+    searched: Option<Result<Contents, Failure>>,
     report: &mut Report,
-) -> Result<(Finding, Option<Contents>), Failure> {
-    if manifest.erased_at.is_some() {
-        return Ok(if contents::may_hold(run, manifest) {
-            (Finding::ErasedEarlier, None)
-        } else {
-            (Finding::Absent, None)
-        });
-    }
-    let contents = match contents::search(run, manifest).await {
-        Ok(contents) => contents,
-        Err(failure) => {
-            leave(
-                run,
-                manifest,
-                &format!("cannot be read: {}", chain(&failure)),
-                report,
-            );
-            return Ok((Finding::Possible, None));
+) -> (Finding, Change) {
+    let contents = match searched {
+        None if contents::may_hold(run, manifest) => return (Finding::ErasedEarlier, Change::None),
+        None => return (Finding::Absent, Change::None),
+        Some(Err(failure)) => {
+            let reason = format!("cannot be read: {}", chain(&failure));
+            leave(run, manifest, &reason, report);
+            return (Finding::Possible, Change::None);
         }
+        Some(Ok(contents)) => contents,
     };
     let finding = contents.finding();
     if finding != Finding::Present && contents.spine.count == 0 {
         if let Some(doubt) = &contents.doubt {
             leave(run, manifest, &format!("may hold them: {doubt}"), report);
         }
-        return Ok((finding, None));
+        return (finding, Change::None);
     }
     if run.options.rewrite_datasets && !contents.is_inseparable && contents.examples.count < manifest.rows {
-        return Ok((finding, Some(contents)));
+        return (finding, Change::Rewrite(contents));
     }
+    (finding, Change::Erase)
+}
+
+async fn erase_version(run: &Run<'_>, manifest: &DatasetManifest, report: &Report) -> Result<(), Failure> {
     let name = manifest.spec.name.as_str();
     let version = manifest.version;
     let erasure = Erasure::Dataset {
@@ -124,5 +144,5 @@ async fn erase_version(
         .propose(run, group, (ObjectKind::Dataset, name), erasure)
         .await?;
     report.record_version(run, "training set", name, version, manifest.rows);
-    Ok((finding, None))
+    Ok(())
 }

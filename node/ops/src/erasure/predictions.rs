@@ -19,11 +19,15 @@ use covey_state::registry::VersionSpec;
 use covey_state::serving::outputs::parse_logged_name;
 use covey_state::serving::retrieval::{POSITION_COLUMN, REQUEST_ID_COLUMN};
 use covey_state::{GroupId, Key, Record};
+use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::concurrency::concurrently;
 use super::lineage::{Aliases, KeyColumns, has_key, selection_of};
 use super::records::{count, find, purge_ancestors, unexpected_response};
 use super::{Report, Run};
+
+/// The number of a group's records that are read at once. Each has a part of one flush.
+const RECORDS_AT_ONCE: usize = 8;
 
 /// Prediction ids by their position in the log.
 pub(super) type Predictions = BTreeMap<PredictionLogPosition, BTreeSet<String>>;
@@ -87,10 +91,14 @@ async fn search(run: &Run<'_>, group: GroupId) -> Result<(Predictions, Remarks),
     }
     let mut found = Predictions::new();
     let mut remarks = Remarks::default();
-    for (place, mentioned) in places {
+    let reads = places.into_iter().map(|(place, mentioned)| async move {
         let groups = &run.ctx.groups;
         let record = groups.get(run.caller, group, place.key(), Consistency::Linearizable);
-        let Some(Record::Served(rows)) = record.await? else {
+        Ok::<_, Failure>((record.await?, place, mentioned))
+    });
+    let mut reads = stream::iter(Vec::from_iter(reads)).buffered(RECORDS_AT_ONCE);
+    while let Some((record, place, mentioned)) = reads.try_next().await? {
+        let Some(Record::Served(rows)) = record else {
             continue;
         };
         let deployment = &place.deployment;

@@ -10,6 +10,7 @@ use covey_state::access::ObjectKind;
 use covey_state::governance::erasure::{Erasure, REWRITES_MAX};
 use covey_state::jobs::dataset::{DatasetManifest, Rewrite, Spine};
 
+use super::concurrency::{in_order, versions_at_once};
 use super::contents::{Contents, Rows};
 use super::{Report, Run, datasets};
 
@@ -29,14 +30,18 @@ pub(super) async fn replace(
     run: &Run<'_>,
     name: &str,
     newest: u64,
-    mut versions: Vec<(DatasetManifest, Contents)>,
+    versions: Vec<(DatasetManifest, Contents)>,
     report: &mut Report,
 ) -> Result<(), Failure> {
     let mut batch = Vec::new();
     let mut chunks = 0;
+    let (originals, contents): (Vec<_>, Vec<_>) = versions.into_iter().unzip();
+    let writes = originals.iter().zip(contents);
+    let writes = writes.map(|(original, contents)| Box::pin(write(run, original, contents)));
+    let written = in_order(writes.collect(), versions_at_once(originals.iter())).await;
     // The newest comes first, so that a later command copies a version without the entities.
-    while let Some((original, contents)) = versions.pop() {
-        match write(run, &original, contents).await {
+    for (index, (original, written)) in originals.iter().zip(written).enumerate().rev() {
+        match written {
             Ok(successor) => {
                 chunks += chunk_count(&successor.manifest);
                 batch.push(successor);
@@ -46,11 +51,11 @@ pub(super) async fn replace(
                     "holds them and could not be rewritten: {}; repeat the erasure, with or without rewriting",
                     chain(&failure)
                 );
-                datasets::leave(run, &original, &reason, report);
+                datasets::leave(run, original, &reason, report);
                 report.failed_rewrites += 1;
             }
         }
-        let is_due = versions.is_empty() || batch.len() == REWRITES_MAX || chunks >= CHUNKS_PER_COMMAND;
+        let is_due = index == 0 || batch.len() == REWRITES_MAX || chunks >= CHUNKS_PER_COMMAND;
         if is_due && !batch.is_empty() {
             batch.reverse();
             register(run, name, newest, std::mem::take(&mut batch), report).await?;

@@ -272,32 +272,37 @@ async fn erase_withheld(
     catalog: &ControlState,
     stream: &InstalledView,
     found: &Found,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let stream = catalog.view_by_id(stream.id).unwrap_or(stream);
     let is_available = |group| !run.caller.skips(group);
     let is_recovered = |group| run.caller.skips(group) && catalog.lost_since(stream, group).is_some();
+    let (is_available, is_recovered) = (&is_available, &is_recovered);
+    let mut parts = Vec::new();
     for view in derived(catalog.views.values(), &stream.definition.name) {
-        let planned = stream::plan_erasure(run.ctx, (stream, view), found, &is_available).await?;
-        erase_events(run, view, &planned.whole, report).await?;
-        erase_replaced(run, view, &planned, report).await?;
-        erase_leftovers(run, view, &planned.whole, report).await?;
-        if run.is_repetition {
-            for position in
-                stream::erase_outdated_copies(run.ctx, (stream, view), found, &is_recovered).await?
-            {
-                report.add_position(position);
+        parts.push(async move {
+            let planned = stream::plan_erasure(run.ctx, (stream, view), found, is_available).await?;
+            erase_events(run, view, &planned.whole, report).await?;
+            erase_replaced(run, view, &planned, report).await?;
+            erase_leftovers(run, view, &planned.whole, report).await?;
+            if run.is_repetition {
+                for position in
+                    stream::erase_outdated_copies(run.ctx, (stream, view), found, is_recovered).await?
+                {
+                    report.add_position(position);
+                }
             }
-        }
+            Ok(())
+        });
     }
-    Ok(())
+    concurrently(parts).await.map(drop)
 }
 
 async fn erase_replaced(
     run: &Run<'_>,
     view: &InstalledView,
     planned: &ViewErasure,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let erasure = |copies: &[(&EntityKey, (&EntityKey, &BTreeSet<RowVersion>))]| Erasure::DerivedVersions {
         view: view.id,
@@ -376,7 +381,7 @@ async fn erase_events(
     run: &Run<'_>,
     view: &InstalledView,
     events: &Events,
-    report: &mut Report,
+    report: &Report,
 ) -> Result<(), Failure> {
     let erasure = |events: &[(&EntityKey, &EntityKey)]| Erasure::Events {
         view: view.id,
@@ -408,13 +413,25 @@ async fn erase_leftovers(
     let with_events: BTreeSet<&EntityKey> = events.iter().map(|(entity, _)| entity).collect();
     let own = run.target.views.iter().filter(|(it, _)| it.id == view.id);
     let entities = own.flat_map(|(_, keys)| keys);
+    let entities = entities.filter(|it| with_events.contains(it));
+    let cutoffs = entities.map(|it| (it.clone(), Timestamp::MIN)).collect();
+    erase_until(run, view, &cutoffs, report).await
+}
+
+/// Erases each entity's rows up to an event time.
+async fn erase_until(
+    run: &Run<'_>,
+    view: &InstalledView,
+    cutoffs: &BTreeMap<EntityKey, Timestamp>,
+    report: &Report,
+) -> Result<(), Failure> {
     let mut parts = Vec::new();
-    for entity in entities.filter(|it| with_events.contains(it)) {
+    for (entity, until) in cutoffs {
         parts.push(async move {
             let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
                 view: view.id,
                 entity: entity.clone(),
-                until: Timestamp::MIN,
+                until: *until,
             };
             propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await
         });

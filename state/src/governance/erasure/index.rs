@@ -13,6 +13,7 @@ use crate::key::Key;
 use crate::machine::output::CommandOutput;
 use crate::monitoring::prediction_log::{ServedColumn, ServedRows};
 use crate::record::Record;
+use crate::rows::history::HistoryEntry;
 use crate::serving::outputs::parse_logged_name;
 use crate::serving::retrieval::POSITION_COLUMN;
 use crate::time_span::MINUTE;
@@ -37,7 +38,7 @@ pub enum IndexedField {
     Receipts,
     /// The minute in which each entry of the suppression list last changed.
     SuppressionChanges,
-    /// A field of the history of a stored stream with a retention, where an expired event stays until a compaction.
+    /// A field of the history of a stored stream with a retention, or of one of its views. An expired event stays there until a compaction.
     EventHistory(ViewId, Field),
 }
 
@@ -84,6 +85,14 @@ impl IndexedField {
             ) => {
                 let id: Vec<Value> = id.0.iter().map(Value::from).collect();
                 add_value(field.value(&id, &row.values), &mut terms);
+            }
+            (Self::EventHistory(_, field), Key::History(entity, ..), Record::Block(_)) => {
+                let entity: Vec<Value> = entity.0.iter().map(Value::from).collect();
+                // The readers of a malformed block report it.
+                let rows = HistoryEntry::of(record).and_then(|it| it.rows());
+                for row in rows.unwrap_or_default() {
+                    add_value(field.value(&entity, &row.values), &mut terms);
+                }
             }
             (Self::LoggedKeys, _, Record::Served(rows)) => add_logged_keys(rows, &mut terms),
             (Self::LoggedColumn(name), _, Record::Served(rows)) => {

@@ -92,10 +92,11 @@ fn step(view: &GroupView, fields: &mut Fields, from: &[u8], batch: &mut WriteBat
         }
         bytes += value.len();
         let record = view.decode(table, stored_key, value)?;
+        let listed = layout::posting_value(&record);
         for (number, state) in due.iter().filter(|(_, it)| it.field.covers(&key)) {
             for term in state.field.terms(&key, &record) {
                 let posting = layout::posting(group, *number, term, &key, stored_key);
-                batch.put_cf(family(view.db(), TABLE), posting, []);
+                batch.put_cf(family(view.db(), TABLE), posting, &listed);
             }
         }
         Ok(ControlFlow::Continue(()))

@@ -1,4 +1,4 @@
-//! The keys of the index, which have no values. They follow the keys of all groups:
+//! The keys of the index, which have a value only for a block. They follow the keys of all groups:
 //!
 //! `[group with its top bit set][1][field u16][bucket u64][term u32][the record's key]`
 //!
@@ -8,7 +8,8 @@ use std::ops::Range;
 
 use covey_state::governance::erasure::index::{IndexedField, Term};
 use covey_state::key::Table;
-use covey_state::{GroupId, Key, Timestamp};
+use covey_state::rows::history::HistoryEntry;
+use covey_state::{GroupId, Key, Record, Timestamp};
 
 use crate::error::DataLocation;
 use crate::key::tag;
@@ -87,6 +88,20 @@ pub(super) fn posting(group: GroupId, field: u16, term: Term, key: &Key, stored_
     let mut posting = term_start(group, field, bucket_of(key), term);
     posting.extend_from_slice(&stored_key[PREFIX_BYTES..]);
     posting
+}
+
+/// The value of the keys that list a record. A block has the time of its newest row there, so that they expire together.
+pub(super) fn posting_value(record: &Record) -> Vec<u8> {
+    match HistoryEntry::of(record) {
+        Ok(block @ HistoryEntry::Block(_)) => block.newest_time().micros().to_be_bytes().to_vec(),
+        Ok(HistoryEntry::Row(_)) | Err(_) => Vec::new(),
+    }
+}
+
+/// The time in a [`posting_value`], if it has one.
+pub(in crate::statedb) fn newest_listed(value: &[u8]) -> Option<Timestamp> {
+    let micros = i64::from_be_bytes(value.try_into().ok()?);
+    Some(Timestamp::from_micros(micros))
 }
 
 /// The stored key of the record that a key of the index lists; `None` for any other key.

@@ -21,7 +21,8 @@ pub(in crate::statedb) struct Update<'a> {
     /// The group before the batch.
     base: &'a GroupView,
     kinds: BTreeSet<Kind>,
-    added: Vec<Vec<u8>>,
+    /// With their values.
+    added: Vec<(Vec<u8>, Vec<u8>)>,
     removed: Vec<Vec<u8>>,
     expired: Vec<Range<Vec<u8>>>,
 }
@@ -64,10 +65,12 @@ impl<'a> Update<'a> {
         let previous = self.base.read_many_stored(&table_keys)?;
         for (((_, stored_key), (key, value)), previous) in table_keys.into_iter().zip(covered).zip(previous) {
             if let Some(previous) = previous {
-                self.removed.extend(self.postings(&key, stored_key, &previous)?);
+                self.removed.extend(self.postings(&key, stored_key, &previous)?.0);
             }
             if let Some(value) = value {
-                self.added.extend(self.postings(&key, stored_key, value)?);
+                let (postings, listed) = self.postings(&key, stored_key, value)?;
+                self.added
+                    .extend(postings.into_iter().map(|it| (it, listed.clone())));
             }
         }
         Ok(())
@@ -90,7 +93,7 @@ impl<'a> Update<'a> {
                     return Ok(ControlFlow::Break(()));
                 }
                 let key = parse_key(group, table, stored_key)?;
-                removed.extend(self.postings(&key, stored_key, value)?);
+                removed.extend(self.postings(&key, stored_key, value)?.0);
                 Ok(ControlFlow::Continue(()))
             })?;
             self.removed.append(&mut removed);
@@ -115,8 +118,8 @@ impl<'a> Update<'a> {
         true
     }
 
-    /// The keys that list a record.
-    fn postings(&self, key: &Key, stored_key: &[u8], value: &[u8]) -> Result<Vec<Vec<u8>>, Error> {
+    /// The keys that list a record, and their value.
+    fn postings(&self, key: &Key, stored_key: &[u8], value: &[u8]) -> Result<(Vec<Vec<u8>>, Vec<u8>), Error> {
         let mut postings = Vec::new();
         let record = self.base.decode(key.table(), stored_key, value)?;
         for (number, state) in self.fields.numbered().filter(|(_, it)| it.field.covers(key)) {
@@ -124,12 +127,12 @@ impl<'a> Update<'a> {
                 postings.push(layout::posting(self.base.group(), number, term, key, stored_key));
             }
         }
-        Ok(postings)
+        Ok((postings, layout::posting_value(&record)))
     }
 
     /// The beginnings of the removed keys, up to their terms. A purge rewrites all keys that have one, so also those removed earlier.
     pub(in crate::statedb) fn removed_terms(&self) -> BTreeSet<Vec<u8>> {
-        let kept: BTreeSet<&Vec<u8>> = self.added.iter().collect();
+        let kept: BTreeSet<&Vec<u8>> = self.added.iter().map(|(key, _)| key).collect();
         let removed = self.removed.iter().filter(|it| !kept.contains(it));
         removed.map(|it| it[..TERM_BYTES].to_vec()).collect()
     }
@@ -143,8 +146,8 @@ impl<'a> Update<'a> {
         for key in &self.removed {
             batch.delete_cf(family, key);
         }
-        for key in &self.added {
-            batch.put_cf(family, key, []);
+        for (key, value) in &self.added {
+            batch.put_cf(family, key, value);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::row::{Row, RowVersion};
+use covey_state::rows::history::HistoryEntry;
 use covey_state::value::Value;
 use covey_state::{Fault, Key, Record, StateReader, Timestamp, ViewId};
 use serde::{Deserialize, Serialize};
@@ -99,6 +100,43 @@ impl EventScan {
             found = self.without_current(group, found)?;
         }
         Ok(EventMatches { found, next })
+    }
+
+    /// Searches the history of a derived view, and returns the newest match of each entry.
+    pub(super) fn run_in_blocks(&self, group: &dyn StateReader) -> Result<EventMatches, Fault> {
+        let mut found = Vec::new();
+        let mut next = None;
+        let mut scanned = 0;
+        let mut fault = None;
+        group.scan_borrowed(&self.from, &mut |key, record| {
+            let Key::History(entity, view, oldest) = key else {
+                return ControlFlow::Break(());
+            };
+            if scanned == SCANNED_MAX || found.len() == FOUND_MAX {
+                next = Some(key.clone());
+                return ControlFlow::Break(());
+            }
+            scanned += 1;
+            if *view != self.stream || self.keys.values().all(|until| *until < oldest.0.event_time) {
+                return ControlFlow::Continue(());
+            }
+            match HistoryEntry::of(record).and_then(|it| it.rows()) {
+                Ok(rows) => {
+                    let matching = rows.into_iter().filter(|row| self.matches(entity, row));
+                    found.extend(
+                        matching
+                            .max_by_key(|row| row.event_time)
+                            .map(|row| (entity.clone(), row)),
+                    );
+                    ControlFlow::Continue(())
+                }
+                Err(error) => {
+                    fault = Some(error);
+                    ControlFlow::Break(())
+                }
+            }
+        })?;
+        fault.map_or(Ok(EventMatches { found, next }), Err)
     }
 
     /// Leaves out the events that still have a current row.

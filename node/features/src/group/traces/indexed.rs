@@ -115,7 +115,7 @@ fn of_digests<'a>(digests: impl IntoIterator<Item = &'a u64>) -> BTreeSet<Term> 
 fn terms_of(search: &Search) -> Option<Terms> {
     let column = |name: &String| IndexedField::LoggedColumn(name.clone());
     let terms = match search {
-        Search::Events(scan) => {
+        Search::Events(scan) | Search::HistoryRows(scan) => {
             let field = match scan.from {
                 Key::History(..) => IndexedField::EventHistory(scan.stream, *scan.fields.first()?),
                 _ => IndexedField::Event(scan.stream, *scan.fields.first()?),

@@ -2,6 +2,9 @@
 //!
 //! Replicas drop expired records at different times, so no command can select one event's expired rows. Each entity with such a row
 //! instead loses all its rows up to that time, which have expired too.
+//!
+//! A view stores its rows in blocks, so it keeps some of them after a compaction has removed their events from the stream. A view that
+//! has the entities' join keys is therefore searched itself.
 
 use std::collections::BTreeMap;
 
@@ -10,12 +13,10 @@ use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
-use covey_state::governance::erasure::Erasure;
 use covey_state::{Timestamp, Value};
 
-use super::propose_to_owners;
-use super::search::Matches;
-use crate::erasure::concurrency::concurrently;
+use super::erase_until;
+use super::search::{Matches, expired_copies};
 use crate::erasure::{Report, Run};
 
 /// The event time of each entity's newest row to erase.
@@ -43,6 +44,11 @@ pub(super) async fn erase(
                 raise(&mut newest, entity, row.event_time);
             }
         }
+        if stream.retained_since(now).is_some() && !run.target.owns(view) {
+            for (entity, row) in expired_copies(run, view, oldest).await? {
+                raise(&mut newest, entity, row.event_time);
+            }
+        }
         erase_until(run, view, &newest, report).await?;
     }
     // The repetition must still find the copies in the groups that are down.
@@ -64,7 +70,7 @@ pub(super) fn report(run: &Run<'_>, stream: &InstalledView, report: &mut Report)
     if stream.retained_since(run.ctx.clock.now()).is_some() {
         let subject = (ObjectKind::View, stream.definition.name.as_str());
         report.unsearched.add(run, subject, |name| {
-            format!("other views' copies of the expired events that stream `{name}` no longer has, until compactions remove them")
+            format!("copies without these join keys of the expired events that stream `{name}` no longer has, until compactions remove them")
         });
     }
 }
@@ -72,24 +78,4 @@ pub(super) fn report(run: &Run<'_>, stream: &InstalledView, report: &mut Report)
 fn raise(newest: &mut Newest, entity: EntityKey, time: Timestamp) {
     let known = newest.entry(entity).or_insert(time);
     *known = time.max(*known);
-}
-
-async fn erase_until(
-    run: &Run<'_>,
-    view: &InstalledView,
-    newest: &Newest,
-    report: &Report,
-) -> Result<(), Failure> {
-    let mut parts = Vec::new();
-    for (entity, until) in newest {
-        parts.push(async move {
-            let erasure = |_: &[(&EntityKey, ())]| Erasure::RowsUntil {
-                view: view.id,
-                entity: entity.clone(),
-                until: *until,
-            };
-            propose_to_owners(run, view, vec![(entity, ())], &erasure, report).await
-        });
-    }
-    concurrently(parts).await.map(drop)
 }

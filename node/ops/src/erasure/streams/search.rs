@@ -179,12 +179,33 @@ pub(in crate::erasure) fn scans_with_expired(run: &Run<'_>, stream: &InstalledVi
     all
 }
 
+/// The rows of a derived view before `oldest` that refer to the entities, each with the view's entity.
+pub(super) async fn expired_copies(
+    run: &Run<'_>,
+    view: &InstalledView,
+    oldest: Timestamp,
+) -> Result<Vec<(EntityKey, Row)>, Failure> {
+    let mut rows = Vec::new();
+    for mut scan in scans(run, view).into_iter().filter(EventScan::finds_current) {
+        scan.from = EventScan::expired_start_key();
+        for until in scan.keys.values_mut() {
+            *until = oldest.plus_micros(-1).min(*until);
+        }
+        rows.extend(scan_stream(run, view, scan).await?);
+    }
+    Ok(rows)
+}
+
 pub(in crate::erasure) async fn scan_stream(
     run: &Run<'_>,
     stream: &InstalledView,
     scan: EventScan,
 ) -> Result<Vec<(EntityKey, Row)>, Failure> {
-    let scans = stream.span.roots().map(|root| scan_family(run, root, &scan));
+    let search = if stream.is_derived() { Search::HistoryRows } else { Search::Events };
+    let scans = stream
+        .span
+        .roots()
+        .map(|root| scan_family(run, root, search, &scan));
     Ok(try_join_all(scans).await?.concat())
 }
 
@@ -192,6 +213,7 @@ pub(in crate::erasure) async fn scan_stream(
 async fn scan_family(
     run: &Run<'_>,
     root: GroupId,
+    search: fn(Box<EventScan>) -> Search,
     scan: &EventScan,
 ) -> Result<Vec<(EntityKey, Row)>, Failure> {
     let mut rows = Vec::new();
@@ -199,13 +221,8 @@ async fn scan_family(
     while let Some(group) = walk.current() {
         let mut next = if run.caller.skips(group) { None } else { Some(scan.from.clone()) };
         while let Some(from) = next {
-            let TraceMatches::Events(page) = records::find(
-                run,
-                group,
-                Search::Events(Box::new(EventScan { from, ..scan.clone() })),
-            )
-            .await?
-            else {
+            let search = search(Box::new(EventScan { from, ..scan.clone() }));
+            let TraceMatches::Events(page) = records::find(run, group, search).await? else {
                 return Err(unexpected_response());
             };
             rows.extend(page.found);
