@@ -107,7 +107,7 @@ def test_a_key_is_erased_from_views_and_training_sets_after_its_events_have_left
     def listed():
         return set(cluster.client.dataset("recent").to_pandas()["arrivals__tails"].explode().dropna())
 
-    # With these retentions, a block has the rows of ten days. That of the plane's only flight has retained ones too.
+    # A block has ten days. That of the plane's only flight also has retained rows.
     today = pd.Timestamp.now("UTC").floor("D")
     days = next(it for it in range(80, 83) if (today.timestamp() // 86_400 - it - 2) % 10 <= 7)
     times = pd.date_range(today - pd.Timedelta(days=days + 2), periods=200, freq="3h")
