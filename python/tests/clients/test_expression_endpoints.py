@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import re
 import uuid
+import warnings
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -302,3 +304,44 @@ def test_a_forecast_serves_the_lags_of_its_training_set(client: covey.Client) ->
     served = endpoint.forecast({"Shop": "a"}, time="2026-02-01T09:00", features=True)
     assert served[lag.name].to_pylist() == [units["2026-01-30"], units["2026-01-31"], None]
     assert endpoint.retrain([shop["Units"].lag("1w"), covey.target_time.weekday()]).promoted
+
+
+def test_a_lag_is_null_before_its_series_begins_and_zero_in_a_gap(client: covey.Client) -> None:
+    days = pd.date_range("2026-01-01", periods=60, tz="UTC")
+    units = pd.DataFrame({"old": 100.0 + days.day, "new": 7.0 + days.day_of_week}, index=days)
+    units.loc[[*days[:30], days[40]], "new"] = np.nan
+    frame = units.rename_axis("day").reset_index().melt("day", var_name="item", value_name="units").dropna()
+    item = client.events("launch", frame, id=["item", "day"], time="day").by("item")
+    features = [item["units"].lag("3d").alias("lag"), item["units"].sum("1d", offset="2d").alias("offset")]
+    data = item.training_set(features, label="units", period="1d", horizons=2)
+
+    expected = units.fillna(0).where(units.ffill().notna()).shift(3)
+    examples = data.to_pandas()
+    lags = [expected.loc[it.target_time, it.item] for it in examples.itertuples()]
+    np.testing.assert_equal(examples.lag.to_numpy(), lags)
+    assert examples.offset.notna().all()
+
+    endpoint = data.train(parameters={"n_estimators": 5}).deploy()
+    served = endpoint.forecast({"item": "new"}, time=days[32], features=True)
+    assert served["lag"].to_pylist() == [None, units.new[days[30]]]
+
+
+@pytest.mark.parametrize(
+    ("name", "times", "arguments", "start"),
+    [
+        ("berlin", {"freq": "D", "tz": "Europe/Berlin"}, {"period": "1d"}, "Sunday 2026-03-15 00:00"),
+        ("london", {"freq": "D", "tz": "Europe/London"}, {"period": "1d"}, "Tuesday 2026-04-07 00:00"),
+        ("mondays", {"freq": "W-MON"}, {"period": "1w"}, "Thursday 2026-03-12 00:00"),
+        ("anchored", {"freq": "W-MON"}, {"period": "1w", "since": "2026-03-16"}, None),
+        ("hours", {"freq": "h", "periods": 72}, {"period": "1d"}, None),
+    ],
+)
+def test_totals_that_are_not_at_the_start_of_a_period_are_reported(client, name, times, arguments, start):
+    stamps = pd.date_range("2026-03-16", **{"periods": 24, **times})
+    frame = pd.DataFrame({"shop": "a", "day": stamps, "units": 1.0})
+    shop = client.events(name, frame, id=["shop", "day"], time="day").by("shop")
+    with warnings.catch_warnings(record=True) as caught:
+        warnings.simplefilter("always")
+        shop.training_set([covey.horizon], label="units", horizons=1, **arguments)
+    found = re.findall("counts for the period from (.*?) UTC", " ".join(str(it.message) for it in caught))
+    assert found == ([start] if start else [])

@@ -12,6 +12,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 import duckdb
+import numpy as np
 import pyarrow as pa
 import pytest
 
@@ -138,20 +139,37 @@ class Generator:
         return self.random.sample([self.number(depth), other], 2)
 
     def number(self, depth: int) -> Pair:
-        kind = self.random.choice([*ARITHMETIC, "unary", "when", "leaf"]) if depth else "leaf"
+        kind = self.random.choice([*ARITHMETIC, "unary", "bounded", "when", "leaf"]) if depth else "leaf"
         if kind == "leaf":
             return self.leaf()
         if kind == "unary":
             value, sql = self.number(depth - 1)
             filled = Pair(value.fill_null(7), f"coalesce({sql}, 7)")
-            return self.random.choice([Pair(-value, f"(- {sql})"), Pair(abs(value), f"abs({sql})"), filled])
+            signed = [Pair(-value, f"(- {sql})"), Pair(abs(value), f"abs({sql})")]
+            whole = [Pair(getattr(value, it)(), f"{it}({sql})") for it in ("floor", "ceil", "round")]
+            return self.random.choice([*signed, *whole, filled])
         left, right = self.operands(depth - 1)
+        if kind == "bounded":
+            return self.bounded(left, right)
         if kind == "when":
             test = self.condition(depth - 1)
             sql = f"(case when {test.sql} then {left.sql} else {right.sql} end)"
             return Pair(covey.when(test.value, left.value, right.value), sql)
         second = f"nullif({right.sql}, 0)" if kind in "/%" else right.sql
         return Pair(ARITHMETIC[kind](left.value, right.value), f"({left.sql} {kind} {second})")
+
+    def bounded(self, left: Pair, right: Pair) -> Pair:
+        both = f"{left.sql}, {right.sql}"
+        # Is null if either is.
+        zero = f"0 * {left.sql} * {right.sql}"
+        options = [
+            Pair(np.maximum(left.value, right.value), f"(greatest({both}) + {zero})"),
+            Pair(np.minimum(left.value, right.value), f"(least({both}) + {zero})"),
+            Pair(left.value // right.value, f"floor({left.sql} / nullif({right.sql}, 0))"),
+        ]
+        if isinstance(left.value, covey.Expression):
+            options.append(Pair(left.value.clip(upper=right.value), f"(least({both}) + 0 * {left.sql})"))
+        return self.random.choice(options)
 
     def condition(self, depth: int) -> Pair:
         if depth:

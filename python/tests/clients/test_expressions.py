@@ -49,14 +49,37 @@ def test_every_kind_of_input_yields_the_same_events(client: covey.Client, tmp_pa
 def test_numpy_functions_and_scalars_build_expressions(client: covey.Client) -> None:
     def features(amount: Any) -> list[Any]:
         two = np.float64(2)
-        return [np.log(amount), np.log1p(amount), np.sqrt(amount), np.abs(two - amount), two < amount]
+        unary = [np.log, np.log1p, np.log2, np.log10, np.exp, np.sqrt, np.sin, np.cos, np.floor, np.ceil]
+        pairs = [np.maximum(amount, 3), np.minimum(two, amount), two // amount, -amount // 3, two < amount]
+        bounded = [amount.clip(2, 5), amount.clip(lower=3), amount.clip(upper=3), round(amount / 3, 2)]
+        return [*(it(amount) for it in unary), np.abs(two - amount), *pairs, *bounded]
 
     events = client.events("numpy", sales(), id="id", time="ts")
     data = events.training_set(built := features(events["amount"]))
     for feature, expected in zip(built, features(sales().amount), strict=True):
         assert data[feature.name].to_pylist() == pytest.approx(list(expected))
-    with pytest.raises(covey.Error, match=r"numpy\.sin"):
-        np.sin(built[0])
+    with pytest.raises(covey.Error, match=r"numpy\.tanh"):
+        np.tanh(built[0])
+    with pytest.raises(covey.Error, match="`lower` is 5, but `upper` is 2"):
+        built[0].clip(5, 2)
+
+
+def test_string_functions_take_any_text(client: covey.Client) -> None:
+    names = pd.Series(["Ärger {0}", "it's 5%", "{0}", None], dtype="string")
+    name = (events := client.events("texts", sales().assign(name=names), id="id", time="ts"))["name"]
+    built = [name.lower(), name.upper(), name.starts_with("it's"), name.ends_with("{0}")]
+    expected = [names.str.lower(), names.str.upper(), names.str.startswith("it's"), names.str.endswith("{0}")]
+    data = events.training_set(built)
+    for feature, column in zip(built, expected, strict=True):
+        assert data[feature.name].to_pylist() == pa.array(column).to_pylist()
+
+
+def test_a_table_without_a_time_holds_before_1970(client: covey.Client) -> None:
+    times = pd.to_datetime(["1700-08-24", "1969-12-31", "1970-01-01", "2001-05-19"])
+    events = client.events("early", sales().assign(ts=times, shop="07"), id="id", time="ts")
+    client.table("stadiums", {"shop": ["07"], "seats": [420]}, key="shop")
+    joined = events.join(client.table("stadiums", {"shop": ["07"], "seats": [420], "gates": [4]}))
+    assert values(events, joined["seats"] + joined["gates"]) == [424] * 4
 
 
 def test_a_date_column_is_a_time_at_midnight(client: covey.Client) -> None:

@@ -14,7 +14,7 @@ from ..presentation.progress import progress_callback
 from ..values.arguments import listed, plain
 from ..values.durations import Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as wire
-from . import hindsight
+from . import alignment, hindsight
 from .compiler import Compiled, Compiler, Target
 from .declaring import Catalog, annotation, declare, name_in_use, run
 from .expression import Expression
@@ -110,6 +110,7 @@ def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = 
         if end is None:
             end = min(last + length, now())
             end -= (end - start) % length
+        alignment.check(target, length, start, (first, last))
         return Examples(wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end)))
     if missing := hindsight.check(target, compiled, (first, last + 1), strict=strict).unlabeled:
         subject = "events, counted before `where`," if target.condition else "events"

@@ -6,12 +6,12 @@ Each feature becomes a transformation with the expression's name, so models, log
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from ..definitions import Column, FeatureService, Grid, Selection, VectorIndex
-from ..errors import ArgumentTypeError, InvalidError, NotFoundError
+from ..errors import ArgumentTypeError, InvalidError, NotFoundError, warn
 from ..values.durations import duration_micros
 from ..wire import features_pb2 as wire
 from .columns import Field, Lookup, Neighbors
@@ -241,12 +241,24 @@ class Compiler:
         if node.micros % period or node.micros < min(grid.horizons) * period:
             next_step = "pass a multiple of `period` that is at least the first horizon"
             raise InvalidError(f"`{node}` is not a period before the origin", next_step)
-        cases = [
-            f"when {it} then {self.sql(function(grid.period, offset=timedelta(microseconds=offset)))}"
-            for it in grid.horizons
-            if (offset := node.micros - it * period) >= 0
-        ]
+        age = self._series_age(node) if grid.function in ("sum", "count") else None
+        cases = []
+        for number in grid.horizons:
+            if (offset := node.micros - number * period) >= 0:
+                value = self.sql(function(grid.period, offset=timedelta(microseconds=offset)))
+                if age:
+                    value = f"(case when {age} > {offset // 1_000_000} then {value} end)"
+                cases.append(f"when {number} then {value}")
         return f"(case {self.sql(horizon)} {' '.join(cases)} end)"
+
+    def _series_age(self, node: Lag) -> str | None:
+        """The seconds since a series began, which tell a period before that from one without events."""
+        group = node.values.group
+        views = (self._stored_view(group.events.name), self._catalog.views.get(group.view))
+        if any(it and it.retention_micros for it in views):
+            warn(f"`{node}` is 0 before a series begins, because its view has a `retention`")
+            return None
+        return self.sql(replace(group, conditions=()).time_since_first())
 
 
 def _feature(role: str, view: str, name: str) -> str:

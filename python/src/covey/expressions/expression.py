@@ -45,6 +45,18 @@ _NUMPY_FUNCTIONS: dict[str, Callable[[Expression], Expression]] = {
     "log1p": lambda value: (value + 1).log(),
     "sqrt": lambda value: value.sqrt(),
     "absolute": abs,
+    "exp": lambda value: value.exp(),
+    "log10": lambda value: value.log10(),
+    "log2": lambda value: value.log2(),
+    "sin": lambda value: value.sin(),
+    "cos": lambda value: value.cos(),
+    "floor": lambda value: value.floor(),
+    "ceil": lambda value: value.ceil(),
+}
+_NUMPY_PAIRS: dict[str, Callable[[Operand, Operand], Expression]] = {
+    "maximum": lambda left, right: _extreme("maximum", ">=", left, right),
+    "minimum": lambda left, right: _extreme("minimum", "<=", left, right),
+    "floor_divide": lambda left, right: _binary("/", left, right).floor(),
 }
 
 Operand: TypeAlias = "Expression | bool | int | float | str | date"
@@ -66,13 +78,16 @@ class Expression(Guided):
     def __array_ufunc__(self, ufunc: np.ufunc, method: str, *operands: Any, **options: object) -> Expression:
         """Translates a NumPy function, or an operator with a NumPy scalar on its left."""
         name = ufunc.__name__ if method == "__call__" and not options else ""
+        # NumPy passes the scalar of a comparison as an array without dimensions.
+        scalars: list[Any] = [it[()] if isinstance(it, np.ndarray) else it for it in operands]
         if name in _NUMPY_OPERATORS:
-            # NumPy passes the scalar of a comparison as an array without dimensions.
-            scalars: list[Any] = [it[()] if isinstance(it, np.ndarray) else it for it in operands]
             return _binary(_NUMPY_OPERATORS[name], *scalars)
+        if name in _NUMPY_PAIRS:
+            return _NUMPY_PAIRS[name](*scalars)
         if name in _NUMPY_FUNCTIONS:
             return _NUMPY_FUNCTIONS[name](self)
-        next_step = f"use operators, the methods of an expression, or NumPy's {', '.join(_NUMPY_FUNCTIONS)}"
+        functions = ", ".join([*_NUMPY_FUNCTIONS, *_NUMPY_PAIRS])
+        next_step = f"use operators, the methods of an expression, or NumPy's {functions}"
         raise ArgumentTypeError(f"this call of `numpy.{ufunc.__name__}` cannot take `{self}`", next_step)
 
     def alias(self: E, name: str) -> E:
@@ -101,13 +116,83 @@ class Expression(Guided):
 
     def log(self) -> Expression:
         """The natural logarithm."""
-        require("log", self, NUMBERS)
-        return self._method("log", "ln({})", "float64")
+        return self._numeric("log", "ln")
+
+    def log10(self) -> Expression:
+        """The logarithm to base 10."""
+        return self._numeric("log10", "log10")
+
+    def log2(self) -> Expression:
+        """The logarithm to base 2."""
+        return self._numeric("log2", "log2")
+
+    def exp(self) -> Expression:
+        """The exponential function."""
+        return self._numeric("exp", "exp")
+
+    def sin(self) -> Expression:
+        """The sine of an angle in radians."""
+        return self._numeric("sin", "sin")
+
+    def cos(self) -> Expression:
+        """The cosine of an angle in radians."""
+        return self._numeric("cos", "cos")
+
+    def floor(self) -> Expression:
+        """The greatest whole number that is not greater, as a float."""
+        return self._numeric("floor", "floor")
+
+    def ceil(self) -> Expression:
+        """The smallest whole number that is not smaller, as a float."""
+        return self._numeric("ceil", "ceil")
+
+    def round(self, digits: int = 0) -> Expression:
+        """Rounds to this many decimal places, as a float. As in SQL, a half is rounded away from zero."""
+        require("round", self, NUMBERS)
+        return self._method("round", "round({}, {})", "float64", require("digits", digits, INTEGERS))
+
+    def clip(self, lower: Operand | None = None, upper: Operand | None = None) -> Expression:
+        """Limits a number to a range. Null stays null, and a bound that is null limits nothing."""
+        require("clip", self, NUMBERS)
+        if lower is None and upper is None:
+            raise ArgumentValueError("`clip` has no bounds", "pass `lower`, `upper` or both")
+        if isinstance(lower, (int, float)) and isinstance(upper, (int, float)) and lower > upper:
+            raise ArgumentValueError(f"`lower` is {lower}, but `upper` is {upper}", "swap them")
+        bounds: list[Expression] = []
+        sql = "{0}"
+        words = []
+        for function, word, bound in (("greatest", "lower", lower), ("least", "upper", upper)):
+            if bound is not None:
+                bounds.append(require("clip", bound, NUMBERS))
+                sql = f"{function}({sql}, {{{len(bounds)}}})"
+                words.append(word)
+        kind = _common_type("clip", self, *bounds)
+        sql = f"(case when {{0}} is not null then {sql} end)"
+        result = self._method("clip" if len(words) > 1 else f"clip_{words[0]}", sql, kind, *bounds)
+        arguments = ", ".join(f"{word}={it}" for word, it in zip(words, bounds, strict=True))
+        return replace(result, code=f"{self}.clip({arguments})")
+
+    def lower(self) -> Expression:
+        """A string in lowercase."""
+        require("lower", self, ("string",))
+        return self._method("lower", "lower({})", "string")
+
+    def upper(self) -> Expression:
+        """A string in uppercase."""
+        require("upper", self, ("string",))
+        return self._method("upper", "upper({})", "string")
+
+    def starts_with(self, prefix: Operand) -> Expression:
+        """Whether a string begins with this text."""
+        return self._affix("starts_with", prefix)
+
+    def ends_with(self, suffix: Operand) -> Expression:
+        """Whether a string ends with this text."""
+        return self._affix("ends_with", suffix)
 
     def sqrt(self) -> Expression:
         """The square root."""
-        require("sqrt", self, NUMBERS)
-        return self._method("sqrt", "sqrt({})", "float64")
+        return self._numeric("sqrt", "sqrt")
 
     def length(self) -> Expression:
         """The length of a string or list."""
@@ -144,6 +229,14 @@ class Expression(Guided):
         """A timestamp's day of the year, from 1."""
         return self._calendar("day_of_year", "dayofyear", zone)
 
+    def _numeric(self, method: str, function: str) -> Expression:
+        require(method, self, NUMBERS)
+        return self._method(method, f"{function}({{}})", "float64")
+
+    def _affix(self, method: str, text: Operand) -> Expression:
+        require(method, self, ("string",))
+        return self._method(method, f"{method}({{}}, {{}})", "bool", require(method, text, ("string",)))
+
     def _calendar(self, method: str, function: str, zone: str | Expression | None) -> Expression:
         require(method, self, _TIMES)
         if zone is None:
@@ -179,6 +272,15 @@ class Expression(Guided):
 
     def __rtruediv__(self, other: Operand) -> Expression:
         return _binary("/", other, self)
+
+    def __floordiv__(self, other: Operand) -> Expression:
+        return _binary("/", self, other).floor()
+
+    def __rfloordiv__(self, other: Operand) -> Expression:
+        return _binary("/", other, self).floor()
+
+    def __round__(self, digits: int | None = None) -> Expression:
+        return self.round(digits or 0)
 
     def __mod__(self, other: Operand) -> Expression:
         return _binary("%", self, other)
@@ -336,6 +438,15 @@ def _common_type(subject: str, *operands: Expression) -> str:
         described = " and ".join(f"`{each}` ({each.type})" for each in operands)
         raise ArgumentTypeError(f"`{subject}` cannot combine {described}", "use values of one type")
     return kinds.pop()
+
+
+def _extreme(function: str, comparison: str, first: Operand, second: Operand) -> Expression:
+    """The greater or smaller number. As in NumPy, it is null if either is."""
+    operands = (require(function, first, NUMBERS), require(function, second, NUMBERS))
+    name = shortened("_".join([function, *map(_part, operands)]))
+    sql = f"(case {{0}} {comparison} {{1}} when true then {{0}} when false then {{1}} end)"
+    kind = _common_type(function, *operands)
+    return Operation(name, kind, f"np.{function}{operands}", function, sql, operands=operands)
 
 
 def _binary(operator: str, first: Operand, second: Operand) -> Expression:

@@ -271,7 +271,10 @@ class GroupColumn(Guided):
 
     @checked
     def lag(self, by: Duration) -> Expression:
-        """In a forecast, the period this long before the target. Null if it has not ended at the origin."""
+        """In a forecast, the period this long before the target.
+
+        It is null if the period has not ended at the origin, or had ended before the key's first event.
+        """
         text, keys = _duration("by", by), tuple(self.group.keys.values())
         name, code = shortened(f"{self.prefix}_lag_{text}"), f"{self}.lag({text!r})"
         return Lag(name, "float64", code, self, duration_micros("by", by), operands=keys)

@@ -12,12 +12,16 @@ from .. import definitions
 from ..catalog.declared import EVENT_TIME
 from ..errors import InvalidError, warn
 from ..values.arguments import listed
+from ..values.durations import timestamp_micros
 from . import files, reading, versions
 from .names import find_column
 from .source import Source
 
 if TYPE_CHECKING:
     from ..client import Client
+
+# The time from which the first values of a table without `time` are valid. Earlier releases used 1970.
+_ALWAYS = "1000-01-01"
 
 
 class Table(Source):
@@ -77,6 +81,8 @@ class Table(Source):
         self.settings |= {"key": keys, "time": self.time}
         if not earlier:
             self._keep_time_zone(file_options or {})
+            if self.time is None:
+                self.settings["valid_from"] = _ALWAYS
         self._declare(listed("pii", pii), is_stream=False)
         if changed := sum(self._store(it, earlier) for it in pages):
             warn(
@@ -113,7 +119,11 @@ class Table(Source):
 
     def _store(self, rows: pa.Table, earlier_columns: set[str]) -> int:
         """Returns the number of rows that change from now, although earlier events had other values."""
-        valid = np.zeros(len(rows), np.int64) if self.time is None else versions.micros(rows[self.time])
+        if self.time is None:
+            start = timestamp_micros("valid_from", self.settings.get("valid_from", "1970-01-01"))
+            valid = np.full(len(rows), start, np.int64)
+        else:
+            valid = versions.micros(rows[self.time])
         if not earlier_columns:
             versions.push(self, rows, valid, valid)
             return 0
