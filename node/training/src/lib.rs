@@ -21,7 +21,7 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::supervisor;
-use covey_state::jobs::job::{Job, JobSpec};
+use covey_state::jobs::job::{Job, JobSpec, JobState};
 use covey_state::registry::VersionSpec;
 use covey_state::{Command, Key, Record, Rejection};
 use futures::future::BoxFuture;
@@ -61,7 +61,7 @@ pub fn submit<'a>(
 ) -> BoxFuture<'a, Result<Job, Failure>> {
     Box::pin(async move {
         if let Ok(existing) = job(context, caller, id).await {
-            return same_job(existing, &spec);
+            return unless_withdrawn(context, caller, same_job(existing, &spec)?).await;
         }
         let algorithm = settings::algorithm(&spec, context.control.current().version())?;
         let newest = (spec.dataset_version > 0).then_some(spec.dataset_version);
@@ -93,6 +93,7 @@ pub fn submit<'a>(
         }
         registry::create_model_with_id(context, caller, caller.request_part(MODEL_PART), &spec.model, "")
             .await?;
+        drop(covey_runtime::blocking::spawn(|| fail::fail_point!("training::submit")).await);
         let requested = spec.clone();
         let command = Command::SubmitJob {
             id: id.to_owned(),
@@ -108,8 +109,21 @@ pub fn submit<'a>(
             Ok(_) | Err(Failure::Rejected(Rejection::Exists { .. })) => {}
             Err(failure) => return Err(failure),
         }
-        same_job(job(context, caller, id).await?, &requested)
+        let submitted = same_job(job(context, caller, id).await?, &requested)?;
+        unless_withdrawn(context, caller, submitted).await
     })
+}
+
+/// Fails if an erasure removed the training set while the job was being submitted. Its coordinator then cancels the job.
+async fn unless_withdrawn(context: &Context, caller: &Caller, job: Job) -> Result<Job, Failure> {
+    if matches!(job.state, JobState::Succeeded { .. }) {
+        return Ok(job);
+    }
+    match covey_datasets::dataset::of_training(context, caller, &job).await {
+        Err(failure) if covey_datasets::dataset::is_lost_to_erasure(&failure) => Err(failure),
+        // The coordinator reports any other failure.
+        Ok(_) | Err(_) => Ok(job),
+    }
 }
 
 /// The existing job, if it equals the requested one. A request for the newest training set matches whichever version was used.
@@ -173,7 +187,6 @@ fn job_of(record: Record) -> Option<Job> {
 mod tests {
     use std::collections::BTreeMap;
 
-    use covey_state::jobs::job::JobState;
     use covey_state::{ClusterVersion, Timestamp};
 
     use super::*;

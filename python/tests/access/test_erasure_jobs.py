@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -179,3 +180,30 @@ def test_a_champion_is_compared_after_its_training_set_was_rewritten(tmp_path: P
         client.erase({"card": "card-1"}, rewrite_datasets=True)
         number = client.start_pipeline("refresh", as_of=rows["at"].max())["number"]
         assert client.wait_for_pipeline("refresh", number)["stage"] == "kept"
+
+
+@pytest.mark.parametrize("by_pipeline", [False, True], ids=["train", "pipeline"])
+def test_a_job_whose_set_is_erased_during_its_submission_is_replaced(tmp_path, monkeypatch, by_pipeline):
+    # The first submission waits after it has read the set and created the model.
+    monkeypatch.setenv("FAILPOINTS", "training::submit=1*sleep(8000)")
+    rows = payments(1_000, cards=50)
+    with covey.start(tmp_path / "node", timeout=60) as client, ThreadPoolExecutor() as pool:
+        _, data = training_set(client, rows)
+
+        def run_pipeline():
+            settings = {"algorithm": "logistic_regression", "holdout": "5h", "gate": covey.Gate("auc")}
+            names = {"model": "m", "alias": "live", "dataset": data.name}
+            client.apply(covey.Pipeline("refresh", cooldown="1h", **names, **settings))
+            number = client.start_pipeline("refresh", as_of=rows["at"].max())["number"]
+            assert client.wait_for_pipeline("refresh", number)["stage"] == "promoted"
+
+        training = pool.submit(run_pipeline if by_pipeline else lambda: data.train(parameters={"trees": 5}))
+        wait_until(lambda: training.done() or len(client.list("model")))
+        client.erase({"card": "card-1"}, rewrite_datasets=True, defer_purge=True)
+        training.result()
+
+        def states():
+            jobs = cli(client, "job", "list", "--all")
+            return sorted(it["state"] for it in jobs if it["model"])
+
+        assert wait_for(states, lambda it: not {"pending", "running"} & {*it}) == ["cancelled", "succeeded"]

@@ -165,9 +165,10 @@ impl Claim {
     pub async fn handle_error(&self, error: &Failure) {
         let id = &self.job.id;
         match error {
-            // Every coordinator would break a security rule again.
+            // Every coordinator would break a security rule again, and none can read an erased training set.
             Failure::Rejected(rejection @ (Rejection::Conflict { .. } | Rejection::WrongState { .. }))
-                if rejection.security_rule().is_none() =>
+                if rejection.security_rule().is_none()
+                    && !covey_datasets::dataset::is_lost_to_erasure(error) =>
             {
                 tracing::info!(job = id, %error, "another coordinator has the job");
             }

@@ -51,6 +51,13 @@ pub(crate) fn train(claim: Claim) -> BoxFuture<'static, ()> {
         let prepared = ClaimedJob::prepare(&claim.context, &caller, &claim.job).await;
         let (dataset, search, search_bytes, trainer) = match prepared {
             Ok(prepared) => prepared,
+            // Its submission fails with this error, and is repeated with another version.
+            Err(error) if covey_datasets::dataset::is_lost_to_erasure(&error) => {
+                if let Err(error) = crate::cancel(&claim.context, &caller, &claim.job.id).await {
+                    tracing::warn!(job = claim.job.id, %error, "job without a training set not cancelled");
+                }
+                return;
+            }
             Err(error) => return claim.handle_error(&error).await,
         };
         let id = claim.job.id.clone();

@@ -53,7 +53,7 @@ impl RunExecutor {
             tracing::warn!(pipeline = pipeline.name, "{warning}");
         }
         covey_datasets::dataset::null_features::warnings(&self.context, &dataset, &current.exclude).await;
-        let job = format!("{}-{}", pipeline.name, run.number);
+        let job = self.job_id(run, dataset.version).await?;
         // The pipeline may have been transferred during the build.
         let access = RunAccess::authorize(&self.authorizer, pipeline, None).await?;
         access.check_training_set(pipeline, &dataset).await?;
@@ -117,6 +117,20 @@ impl RunExecutor {
         let spec = ranges::ending_at(&last.spec, run.as_of.plus_micros(-maturity))?;
         self.build_holdout(run, spec, last.service_revision, retest.candidate)
             .await
+    }
+
+    /// The ID of the run's training job. It gets the dataset's version as a suffix if an erasure has withdrawn the first job.
+    async fn job_id(&self, run: &PipelineRun, dataset_version: u64) -> Result<String, Failure> {
+        let id = format!("{}-{}", run.pipeline.name, run.number);
+        let caller = Caller::internal("pipeline");
+        let earlier = match crate::job(&self.context, &caller, &id).await {
+            Err(Failure::NotFound { .. }) => return Ok(id),
+            found => found?,
+        };
+        match crate::unless_withdrawn(&self.context, &caller, earlier).await {
+            Ok(_) => Ok(id),
+            Err(_) => Ok(format!("{id}-{dataset_version}")),
+        }
     }
 
     /// The holdout set of the gate. If an erasure has removed it, this is its successor or a new build.
