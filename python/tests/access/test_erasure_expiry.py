@@ -133,3 +133,19 @@ def test_a_key_is_erased_from_views_and_training_sets_after_its_events_have_left
     assert tails("arrivals") == {"N2"}
     assert listed() == {"N2"}
     assert not stored_secrets(tmp_path)
+
+
+def test_a_set_without_the_key_is_reported_only_if_its_spine_has_expired(cluster: Cluster):
+    client, rows = cluster.client, flights()
+    client.push("flights", rows)
+    client.apply(covey.FeatureService("marks", views=[covey.Selection("planes", ["mark"])]))
+    times = rows["event_time"]
+    for name, since, keep in (("old", times[0], []), ("kept", times[0], ["tail"]), ("new", times[80], [])):
+        spine = covey.Spine(view="flights", since=since, until=times[95])
+        client.apply(covey.Dataset(name, service="marks", spine=spine, keep=keep))
+    declare(client, "5d", "5d")
+
+    report = client.erase({"tail": PLANE}, rewrite_datasets=True)
+    assert [it.split("`")[1] for it in report.left if "limited retention" in it] == ["old version 2"]
+    for name in ("kept", "new"):
+        assert OLD_MARK not in client.dataset(name)["planes__mark"].to_pylist()

@@ -16,6 +16,9 @@ use super::{Run, streams};
 /// The maximum number of examples that are identified in one training set.
 const EXAMPLES_MAX: usize = 250_000;
 
+/// Why a training set may have examples that the search does not find.
+const EXPIRED: &str = "it lacks their join key, and its spine view has limited retention; delete it";
+
 /// The examples of the entities.
 #[derive(Default)]
 pub(super) struct Examples {
@@ -84,11 +87,17 @@ pub(super) async fn search(
         // Their rows of the spine view are erased already.
         return Ok(Examples::unknown("it masks their join key"));
     }
+    // With a `timestamp` column, `from` does not limit the rows' event times.
+    let oldest = if timestamp.is_some() { Timestamp::MIN } else { from };
+    let has_expired = view
+        .retained_since(ctx.clock.now())
+        .is_some_and(|since| oldest < since);
+    let doubt = has_expired.then_some(EXPIRED);
     if let Some(filter) = erased_events(run, names, manifest, current) {
         return Ok(Examples {
             filter,
             is_inseparable: false,
-            doubt: retention_doubt(view),
+            doubt,
         });
     }
     let page = SpinePage {
@@ -107,13 +116,8 @@ pub(super) async fn search(
     Ok(Examples {
         filter: (!is_inseparable && !found.is_empty()).then(|| RowFilter::with_values(&names, found)),
         is_inseparable,
-        doubt: retention_doubt(view),
+        doubt,
     })
-}
-
-fn retention_doubt(view: &InstalledView) -> Option<&'static str> {
-    let retention = view.definition.retention_micros;
-    retention.map(|_| "its spine view has limited retention")
 }
 
 /// Selects the examples by their IDs, without a scan, if they are events that the erasure has found and erases as a whole. The inner
