@@ -3,7 +3,7 @@
 use std::fs;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 
 use covey_client::{Client, Files, Identity, TableBuilder, v1};
@@ -133,7 +133,13 @@ async fn follow_the_manual(machines: &mut Machines) {
 type Outcome = Result<u64, String>;
 
 /// Continuously writes to and reads from a node until stopped, reconnecting every tenth request. Stops at the first failure.
-fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) -> JoinHandle<Outcome> {
+fn spawn_load(
+    machines: &Machines,
+    address: Ipv4Addr,
+    stop: &Arc<AtomicBool>,
+    count: &Arc<AtomicUsize>,
+) -> JoinHandle<Outcome> {
+    let count = Arc::clone(count);
     let directory = machines.directory(OPERATOR);
     let stop = Arc::clone(stop);
     machines.spawn_on(OPERATOR, move || {
@@ -164,6 +170,7 @@ fn spawn_load(machines: &Machines, address: Ipv4Addr, stop: &Arc<AtomicBool>) ->
                     .await
                     .map_err(|status| format!("request {completed} at {address}: {status}"))?;
                 completed += 1;
+                count.fetch_add(1, Ordering::Relaxed);
             }
             Ok(completed)
         })
@@ -217,9 +224,11 @@ async fn replace_certificates_under_load(machines: &Machines) {
 
     let stop = Arc::new(AtomicBool::new(false));
     let nodes = &MACHINES[1..4];
+    let counts: Vec<Arc<AtomicUsize>> = nodes.iter().map(|_| Arc::default()).collect();
     let clients: Vec<_> = nodes
         .iter()
-        .map(|(_, address)| spawn_load(machines, *address, &stop))
+        .zip(&counts)
+        .map(|((_, address), count)| spawn_load(machines, *address, &stop, count))
         .collect();
     for (node, address) in nodes {
         let before = certificate_expiries(machines).await.unwrap();
@@ -232,6 +241,14 @@ async fn replace_certificates_under_load(machines: &Machines) {
             (changed.count() == 1).then_some(())
         })
         .await;
+        // A client connects again after ten requests. One that has failed reports its error below.
+        for (client, count) in clients.iter().zip(&counts) {
+            let wanted = count.load(Ordering::Relaxed) + 10;
+            until("a client has connected again", || async {
+                (client.is_finished() || count.load(Ordering::Relaxed) > wanted).then_some(())
+            })
+            .await;
+        }
     }
     stop.store(true, Ordering::Relaxed);
     for client in clients {
