@@ -53,10 +53,8 @@ class Scenario:
             workloads = self._workloads(scoring, seconds)
             monitor = Monitor(self._regions, self._ledger, self._tally, workloads)
             self.samples = monitor.samples
-            everything = [*workloads, Workload("monitoring", monitor, 10)]
+            everything = [*workloads, Workload("monitoring", partial(self._watch, monitor, set()), 10)]
             is_complete = schedule.run_all(everything, seconds, self._tally)
-            for violation in growth.violations(self.samples):
-                self._tally.fail("growth", violation)
             for shortfall in schedule.shortfalls(everything, seconds, self._tally):
                 self._tally.fail("inconclusive", shortfall)
             for name in _REQUIRED_COUNTS:
@@ -64,6 +62,14 @@ class Scenario:
                     self._tally.fail("inconclusive", f"no {name}")
             if is_complete:
                 self._check_final_state(scoring)
+
+    def _watch(self, monitor: Monitor, reported: set[str]) -> None:
+        """Takes the next samples, and reports a violation as soon as they show it."""
+        monitor()
+        for violation in growth.violations(self.samples):
+            if violation not in reported:
+                reported.add(violation)
+                self._tally.fail("growth", violation)
 
     def _prepare(self) -> None:
         client = self._connect(0)

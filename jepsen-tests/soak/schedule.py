@@ -11,6 +11,8 @@ from dataclasses import dataclass
 
 from .tally import Tally
 
+_LAST_ROUND_SECONDS = 360
+
 
 @dataclass
 class Workload:
@@ -40,8 +42,12 @@ def run_all(workloads: Sequence[Workload], seconds: float, tally: Tally) -> bool
         was_stopped = stop.wait(seconds)
     finally:
         stop.set()
-    for thread in threads:
-        thread.join()
+    deadline = time.monotonic() + _LAST_ROUND_SECONDS
+    for workload, thread in zip(workloads, threads, strict=True):
+        thread.join(max(0, deadline - time.monotonic()))
+        if thread.is_alive():
+            tally.fail(workload.name, f"its last round did not end within {_LAST_ROUND_SECONDS} s")
+            was_stopped = True
     return not was_stopped
 
 
