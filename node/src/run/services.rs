@@ -37,13 +37,14 @@ const LOOPS: [(&str, Loop); 15] = [
 ];
 
 /// The loops whose work grows with the stored data. They run on low-priority threads.
-const BULK_LOOPS: [(&str, Loop); 17] = [
+const BULK_LOOPS: [(&str, Loop); 18] = [
     ("artifact repair", durability::run_replication_monitor),
     ("artifact scrub", artifacts::run_scrubber),
     ("backfill", covey_features::backfill::run),
     ("backups", covey_membership::backup::scheduler::run),
     ("erasure", erasure::run_purger),
     ("erasure jobs", erasure::run_resumer),
+    ("free memory", super::allocator::run_trimmer),
     ("garbage collection", covey_ops::garbage::run),
     ("input lag", covey_ingest::sources::measure_input_lags),
     ("pipeline retests", pipelines::run_retests),
