@@ -162,8 +162,9 @@ impl ReferenceModel {
                 report.deleted && reached.is_none() && !is_repeat && current.is_some_and(|it| !it.deleted);
             let created = current.map_or(row.created_time, |it| it.created_time.max(row.created_time));
             let has_several = versions.len() + usize::from(found.is_none()) > 1;
-            *reached = has_several.then_some(found.unwrap_or((created, position)));
-            found.is_some() && !is_new
+            let repeated = if is_new { None } else { found };
+            *reached = has_several.then_some(repeated.unwrap_or((created, position)));
+            repeated.is_some()
         };
         if known {
             return false;
