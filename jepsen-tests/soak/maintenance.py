@@ -18,15 +18,17 @@ _TABLE = "products"
 _BACKUPS_KEPT = 2
 
 
-def erase(client: covey.Client, ledger: Ledger, tally: Tally, *, defer_purge: bool) -> None:
+def erase(regions: Regions, client: covey.Client, ledger: Ledger, tally: Tally, *, defer_purge: bool) -> None:
     """Erases a card, and checks that its windows are empty and that no shop's windows count it."""
     with ledger.erasing() as card:
         report = client.erase({"card_id": [card]}, rewrite_datasets=True, defer_purge=defer_purge)
     tally.count("rows erased", sum(count for (kind, _), count in report.erased.items() if kind == "rows"))
     tally.count("training sets rewritten", len(report.rewritten))
     check_online(client, ledger, tally, [card] * len(SHOPS), ledger.settled_until() - LATENESS)
-    if report.pending_nodes and not defer_purge:
-        tally.fail("backlog", f"the erasure of {card} returned before these purges: {report.pending_nodes}")
+    # A node that was removed and stopped during its purge is rightly reported: its disk may hold the card.
+    pending = {node: it for node, it in report.pending_nodes.items() if node not in regions.removed}
+    if pending and not defer_purge:
+        tally.fail("backlog", f"the erasure of {card} returned before these purges: {pending}")
 
 
 class Replacement:

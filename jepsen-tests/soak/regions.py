@@ -30,6 +30,8 @@ class Regions:
         self.nodes: list[launcher.Node] = []
         # The nodes that have started and are not being removed.
         self.ready: list[launcher.Node] = []
+        # The names of the nodes whose removal has begun.
+        self.removed: set[str] = set()
         self._relays = Relays(ROUND_TRIP_SECONDS)
         self._started = 0
 
@@ -59,6 +61,7 @@ class Regions:
         self._add(REGIONS[-1])
         self.cli("node", "decommission", name)
         self.ready.remove(old)
+        self.removed.add(name)
         launcher.eventually(lambda: self.cli("node", "remove", name))
         self.nodes.remove(old)
         old.stop()

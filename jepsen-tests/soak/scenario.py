@@ -83,8 +83,10 @@ class Scenario:
         ledger = self._ledger
         tally = self._tally
         ingestion = Ingestion(self._connect(0), self._connect(1), ledger, tally)
-        erase = partial(maintenance.erase, self._connect(0), ledger, tally, defer_purge=False)
-        erase_deferred = partial(maintenance.erase, self._connect(1), ledger, tally, defer_purge=True)
+        erase = partial(maintenance.erase, regions, self._connect(0), ledger, tally, defer_purge=False)
+        erase_deferred = partial(
+            maintenance.erase, regions, self._connect(1), ledger, tally, defer_purge=True
+        )
         build = partial(training.build, regions, self._connect(1), ledger, tally)
         retraining = training.Retraining(regions, self._connect(0), ledger, tally)
         # The periods differ, so that the workloads meet each other in different phases.
