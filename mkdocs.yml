@@ -85,6 +85,7 @@ nav:
           - guides/backfill.md
       - Features:
           - guides/expressions.md
+          - guides/feature-cookbook.md
           - guides/read-features.md
           - guides/vectors.md
           - guides/change-features.md

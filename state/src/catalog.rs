@@ -6,6 +6,7 @@
 
 pub mod backfill;
 pub mod completeness;
+pub mod computed;
 pub mod event_roles;
 pub mod evolution;
 pub mod load;
@@ -204,6 +205,11 @@ pub struct FeatureView {
     #[n(11)]
     #[serde(skip)]
     pub stream: Option<String>,
+    /// The expressions of its [computed] columns and join keys, since cluster version 5.
+    #[n(13)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub computed: Vec<Transformation>,
 }
 
 /// Whether a view may be used.
@@ -346,6 +352,7 @@ impl FeatureService {
             (Feature::Annotations, !annotations.is_empty()),
             (Feature::ExtendedViews, !transformations.is_empty() || !views.iter().all(ViewSelection::is_legacy)),
             (Feature::ExtendedWindows, transformations.iter().any(|it| it.expression.needs_v3())),
+            (Feature::ComputedFeatures, transformations.iter().any(|it| it.expression.needs_v5())),
             (Feature::Lineage, request.iter().any(|it| it.pii)),
             (Feature::Vectors, request.iter().any(|it| it.data_type.is_sequence())),
         ])
@@ -421,10 +428,11 @@ impl FeatureView {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, description: _, entity: _, columns, ttl_micros: _, future_tolerance_micros: _, aggregates, retention_micros, event_key, indexes,
-            annotations, stream,
+            annotations, stream, computed,
         } = self;
         let version = needs([
             (Feature::Annotations, !annotations.is_empty()),
+            (Feature::ComputedFeatures, !computed.is_empty() || aggregates.iter().any(Aggregate::needs_v5)),
             (Feature::Events, !event_key.is_empty()),
             (Feature::Expiry, retention_micros.is_some()),
             (Feature::ExtendedViews, !aggregates.iter().all(Aggregate::is_legacy)),
@@ -485,20 +493,25 @@ impl FeatureView {
     }
 
     /// The columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does not
-    /// expose the aggregated column.
+    /// expose the aggregated column, unless that is computed. A computed column also exposes its inputs.
     pub fn exposed_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);
-        let is_exposed = move |name: &str| match window {
+        let is_read = move |name: &str| match window {
             None => name == feature,
             Some(window) => {
+                // Whether a computed value is null can depend on the values of its inputs.
+                let exposes_input = window.function.exposes_values() || self.computation(name).is_some();
                 let mut conditions = window.conditions.iter();
-                conditions.any(|condition| condition.column == name)
-                    || window.function.exposes_values() && window.column == name
+                conditions.any(|condition| condition.column == name) || exposes_input && window.column == name
             }
         };
+        let is_input = move |name: &str| {
+            let mut computed = self.computed.iter().map(|it| it.name.as_str());
+            computed.any(|it| is_read(it) && self.computes_from(it, name))
+        };
         let columns = self.columns.iter();
-        columns.filter(move |column| is_exposed(&column.name))
+        columns.filter(move |column| is_read(&column.name) || is_input(&column.name))
     }
 
     /// The names of all features it yields: its columns, then its aggregates.

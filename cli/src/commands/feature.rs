@@ -310,6 +310,8 @@ pub(crate) fn request_types(catalog: &v1::Catalog, service: &str) -> ColumnTypes
 /// The join keys by which a service looks up its features, as its callers name them.
 pub(crate) fn key_names(catalog: &v1::Catalog, service: &str) -> Vec<String> {
     let service = catalog.services.iter().filter(|known| known.name == service);
+    let computed = service.clone().flat_map(|service| &service.transformations);
+    let computed: Vec<&String> = computed.map(|it| &it.name).collect();
     let mut names = Vec::new();
     for selection in service.flat_map(|service| &service.views) {
         let Ok((_, view)) = find_view(catalog, &selection.view) else {
@@ -318,7 +320,8 @@ pub(crate) fn key_names(catalog: &v1::Catalog, service: &str) -> Vec<String> {
         let known = catalog.entities.iter().filter(|known| known.name == view.entity);
         for key in known.flat_map(|entity| &entity.join_keys) {
             let name = selection.keys.get(&key.name).unwrap_or(&key.name);
-            if !names.contains(name) && !covey_state::catalog::is_lookup_key(name) {
+            let is_supplied = !covey_state::catalog::is_lookup_key(name) && !computed.contains(&name);
+            if is_supplied && !names.contains(name) {
                 names.push(name.clone());
             }
         }

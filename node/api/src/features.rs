@@ -154,6 +154,7 @@ impl Features for FeaturesApi {
             entities: declared.entities.into_iter().map(Into::into).collect(),
             views: declared.views.into_iter().map(with_indexes).collect(),
             services: declared.services.into_iter().map(Into::into).collect(),
+            cluster_version: self.ctx.control.current().version().get(),
         }))
     }
 

@@ -109,7 +109,7 @@ pub(crate) fn unsplit(
     read_times: &ReadTimes,
     lookback: usize,
 ) -> Option<ViewRead> {
-    let keys = key_columns(view, table, (&[], &[])).ok()?;
+    let keys = key_columns(view, table, (&[], &[]), Some(&(0..table.len(), read_times))).ok()?;
     let mut entities: Vec<EntityKey> = Vec::with_capacity(table.len());
     let mut rows = Vec::with_capacity(table.len());
     for row in 0..table.len() {
@@ -142,7 +142,7 @@ pub(crate) fn split_stage(
     split(plan, stage, table, looked_up, 0..table.len(), read_times, slots)
 }
 
-/// The groups of the entities for which one of a plan's views was read into `vectors`.
+/// The groups of the entities for which one of a plan's views was read into `vectors`. With a computed key, those may be all.
 pub(crate) fn groups_read(
     plan: &ServicePlan,
     view: &ViewPlan,
@@ -150,7 +150,10 @@ pub(crate) fn groups_read(
     vectors: &Vectors,
     slots: &SlotTable,
 ) -> Result<BTreeSet<GroupId>, Failure> {
-    let keys = key_columns(view, table, (&plan.names, &vectors.columns))?;
+    if !view.computed_keys.is_empty() {
+        return Ok(slots.groups(view.view.span).into_iter().collect());
+    }
+    let keys = key_columns(view, table, (&plan.names, &vectors.columns), None)?;
     let mut groups = BTreeSet::new();
     for row in 0..table.len() {
         if let Some(entity) = keys.entity(row)? {
@@ -172,7 +175,7 @@ fn split(
     let mut group_reads: Vec<GroupReads> = Vec::new();
     let mut position_of_group: Vec<Option<usize>> = Vec::new();
     for view in plan.views_in(stage) {
-        let keys = key_columns(view, table, looked_up)?;
+        let keys = key_columns(view, table, looked_up, Some(&(range.clone(), read_times)))?;
         // For each key seen so far: the position of its group and its entity index there.
         let mut seen: HashMap<RowKey<'_>, (usize, usize)> =
             HashMap::with_capacity(range.len().min(PREALLOCATED_KEYS_MAX));
@@ -335,12 +338,15 @@ fn request_column(
 
 /// The validation error of each row, if any. A missing column fails the whole request.
 pub fn row_errors(plan: &ServicePlan, table: &TableRows) -> Result<Vec<Option<Failure>>, Failure> {
-    // Looked-up keys are not known yet, and always have the right type.
+    // Looked-up and computed keys are not known yet, and always have the right type.
     let unknown = plan.views.iter().flat_map(ViewPlan::lookup_keys);
     let unknown = unknown.map(|key| (key.name.clone(), vec![Value::Null; table.len()]));
     let (names, nulls): (Vec<String>, Vec<Vec<Value>>) = unknown.unzip();
     let looked_up = (names.as_slice(), nulls.as_slice());
-    let keys = plan.views.iter().map(|view| key_columns(view, table, looked_up));
+    let keys = plan
+        .views
+        .iter()
+        .map(|view| key_columns(view, table, looked_up, None));
     let keys: Vec<KeyColumns<'_>> = keys.collect::<Result<_, _>>()?;
     for feature in &plan.request {
         request_column(feature, table, 0..0)?;

@@ -157,6 +157,7 @@ pub fn erase<'a>(
         let target = Target::resolve(&catalog, entities, project)
             .map_err(|failure| ctx.control.adjust_not_found(failure))?;
         qualifier::check_unambiguous(&catalog, &target)?;
+        target.check_stored_keys()?;
         let run = Run {
             options,
             visibility: Some(visibility),

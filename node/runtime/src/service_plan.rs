@@ -1,5 +1,6 @@
 //! The plan for reading a feature service: the positions of its features in their views, instead of their names.
 
+mod computed_key;
 mod fingerprint;
 mod pinned;
 mod rules;
@@ -21,6 +22,7 @@ use covey_state::value::FeatureKind;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+pub use self::computed_key::ComputedKey;
 use crate::control::ControlState;
 use crate::error::Failure;
 use crate::rows::{TableRows, quoted};
@@ -43,6 +45,8 @@ pub struct ViewPlan {
     pub view: Arc<InstalledView>,
     /// Its join keys, each with its name in requests or the name of the feature that supplies it.
     pub keys: Vec<JoinKey>,
+    /// Those of its join keys that transformations supply.
+    pub computed_keys: Vec<ComputedKey>,
     /// Its features, in vector order.
     pub sources: Arc<[FeatureSource]>,
     /// The position of the first of these features in the vector.
@@ -167,6 +171,7 @@ impl ServicePlan {
             })?;
             plan.add_transformation(&Arc::new(formula));
         }
+        plan.resolve_computed_keys();
         Ok(plan)
     }
 
@@ -234,6 +239,7 @@ impl ServicePlan {
             view: Arc::clone(view),
             stage: self.stage_after(&keys)?,
             keys,
+            computed_keys: Vec::new(),
             sources: sources.into(),
             first,
         });
@@ -250,8 +256,7 @@ impl ServicePlan {
         let is_provided = |name: &str| provided.column(name).is_some();
         let names_of = |view: &ViewPlan| view.first..view.first + view.sources.len();
         let keeps_view = |view: &&ViewPlan| {
-            view.request_keys().all(|key| is_provided(&key.name))
-                || self.names[names_of(view)].iter().any(is_read)
+            view.selectors().all(|name| is_provided(name)) || self.names[names_of(view)].iter().any(is_read)
         };
         let keeps_feature = |feature: &&RequestFeature| is_provided(&feature.name) || is_read(&feature.name);
         if self.views.iter().all(|view| keeps_view(&view))

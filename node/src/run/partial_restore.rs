@@ -4,6 +4,7 @@
 //!
 //! Invariants: no existing object changes; erased entities do not return; after an error, what was created is deleted.
 
+mod computed;
 mod interrupt;
 mod models;
 mod rows;
@@ -278,6 +279,11 @@ impl Origin<'_> {
                     "its membership in stream `{}`",
                     std::mem::take(&mut definition.stream)
                 ));
+                for window in computed::detach(&mut definition, &view.definition) {
+                    report
+                        .left_out
+                        .push(format!("window `{window}`, which a PII mark would not mask"));
+                }
             }
             target.create_view(&definition, view).await?;
             groups.extend(self.catalog.slots.groups(view.span));

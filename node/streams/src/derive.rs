@@ -10,9 +10,8 @@ use covey_proto::retry::RetryPolicy;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::conflict;
-use covey_state::rows::derivation::LogTime;
+use covey_state::rows::derivation::{EventRow, LogTime};
 use covey_state::topology::Cluster;
-use covey_state::value::Value;
 use covey_state::{ClusterFeature, GroupId, Position, Rejection, ViewId};
 use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
@@ -33,7 +32,7 @@ pub(crate) struct Work<'a> {
     pub(crate) stream: ViewId,
     pub(crate) ids: &'a [EntityKey],
     /// See [`covey_state::rows::derivation::OutboxEntry::dropped`].
-    pub(crate) dropped: &'a [(EntityKey, Vec<Value>)],
+    pub(crate) dropped: &'a [EventRow],
     /// The views to write to; `None` for all.
     pub(crate) views: Option<&'a [ViewId]>,
 }
@@ -147,7 +146,7 @@ async fn send(
     catalog: &dyn Catalog,
     projections: &[Projection<'_>],
     events: &[StreamEvent],
-    dropped: &[(EntityKey, Vec<Value>)],
+    dropped: &[EventRow],
     derived: &mut Derived,
 ) -> Result<(), Error> {
     // The groups that rejected rows in the last round, and the catalog that routed those rows.

@@ -270,7 +270,7 @@ impl KeyFields {
         let key: Vec<Value> = entity.0.iter().map(Value::from).collect();
         let wanted = key_parts(&self.in_view, &key, &row.values);
         let mut rows = event.rows();
-        rows.any(|values| key_parts(&self.in_stream, &event.id_values, values) == wanted)
+        rows.any(|(_, values)| key_parts(&self.in_stream, &event.id_values, values) == wanted)
     }
 }
 

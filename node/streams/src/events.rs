@@ -60,10 +60,12 @@ pub struct StreamEvent {
 }
 
 impl StreamEvent {
-    /// The values of all its rows, including lost ones. Their entities may have the event.
-    pub fn rows(&self) -> impl Iterator<Item = &Vec<Value>> {
-        let stored = self.versions.iter().filter_map(|(_, values)| values.as_ref());
-        stored.chain(self.lost.iter().flat_map(|lost| &lost.rows))
+    /// The event times and values of all its rows, including lost ones. Their entities may have the event.
+    pub fn rows(&self) -> impl Iterator<Item = (Timestamp, &Vec<Value>)> {
+        let stored = self.versions.iter();
+        let stored = stored.filter_map(|(version, values)| Some((version.row.event_time, values.as_ref()?)));
+        let lost = self.lost.iter().flat_map(|lost| &lost.rows);
+        stored.chain(lost.map(|(at, values)| (*at, values)))
     }
 
     /// Its approximate memory.
@@ -71,7 +73,7 @@ impl StreamEvent {
         // The ID is held in two forms.
         let values = self
             .rows()
-            .flatten()
+            .flat_map(|(_, values)| values)
             .chain(&self.id_values)
             .chain(&self.id_values);
         let value_bytes: usize = values.map(|it| size_of::<Value>() + it.content_bytes()).sum();
@@ -162,7 +164,8 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
             let versions = versions(group, stream, id, &event, newest.map(Row::try_from).transpose()?)?;
             let returned = LostEvent::read(group, stream, id, &event, Timestamp::MIN)?;
             let rows = versions.iter().flat_map(|(_, values)| values);
-            let values = rows.chain(returned.iter().flat_map(|it| &it.rows)).flatten();
+            let lost_rows = returned.iter().flat_map(|it| &it.rows);
+            let values = rows.chain(lost_rows.map(|(_, values)| values)).flatten();
             bytes += versions.len() * size_of::<StoredVersion>()
                 + values
                     .map(|it| size_of::<Value>() + it.content_bytes())

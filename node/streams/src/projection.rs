@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, HashMap};
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::computed::Origin;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::partial::ColumnSet;
 use covey_state::rows::columnar_push::{PackedRows, RowSource};
-use covey_state::rows::derivation::{DerivedRows, LogTime};
+use covey_state::rows::derivation::{DerivedRows, EventRow, LogTime};
 use covey_state::value::Value;
 use covey_state::{ClusterFeature, GroupId, Timestamp};
 
@@ -26,13 +27,23 @@ const FNV_PRIME: u64 = 0x0100_0000_01b3;
 /// Where a stream has the join keys and the stored columns of a derived view.
 pub struct Projection<'a> {
     view: &'a InstalledView,
-    keys: Vec<Field>,
-    /// `None` for a dropped column.
-    columns: Vec<Option<Field>>,
+    keys: Vec<Origin>,
+    columns: Vec<Slot>,
+    /// Those of the computed columns.
+    computed: Vec<Origin>,
     /// The positions of the columns that identify an event.
     event_columns: Vec<usize>,
     /// The stream's columns that the keys and columns take.
     sources: ColumnSet,
+}
+
+/// Where a [`ProjectedRow`] has a column of the view.
+#[derive(Clone, Copy)]
+enum Slot {
+    Dropped,
+    Field(Field),
+    /// A position in [`ProjectedRow::computed`].
+    Computed(usize),
 }
 
 /// A version of an event as a row of one entity. It borrows the stream's values.
@@ -41,6 +52,8 @@ struct ProjectedRow<'a> {
     id: &'a [Value],
     /// `None` for a deletion.
     values: Option<&'a [Value]>,
+    /// The values of the computed columns; empty for a deletion.
+    computed: Vec<Value>,
     /// Whether the version is a deletion in the stream too, rather than a row of another entity.
     is_deletion: bool,
     /// The event time and the created time.
@@ -59,10 +72,12 @@ struct Rows<'a> {
 struct Projected<'a>(&'a Projection<'a>, &'a [ProjectedRow<'a>]);
 
 impl ProjectedRow<'_> {
-    fn value(&self, field: Option<Field>) -> &Value {
-        field.map_or(&Value::Null, |it| {
-            it.value(self.id, self.values.unwrap_or_default())
-        })
+    fn value(&self, slot: Slot) -> &Value {
+        match slot {
+            Slot::Dropped => &Value::Null,
+            Slot::Field(field) => field.value(self.id, self.values.unwrap_or_default()),
+            Slot::Computed(position) => self.computed.get(position).unwrap_or(&Value::Null),
+        }
     }
 }
 
@@ -80,8 +95,8 @@ impl RowSource for Projected<'_> {
     }
 
     fn column(&self, position: usize) -> impl Iterator<Item = &Value> {
-        let field = self.0.columns[position];
-        self.1.iter().map(move |row| row.value(field))
+        let slot = self.0.columns[position];
+        self.1.iter().map(move |row| row.value(slot))
     }
 }
 
@@ -91,27 +106,28 @@ impl<'a> Projection<'a> {
             stream: stream.definition.name.clone(),
             field: name.to_owned(),
         };
-        let keys = view.join_keys.iter().map(|key| {
-            stream
-                .field(&key.name)
-                .map(|(field, _)| field)
-                .ok_or_else(|| lacks(&key.name))
-        });
-        let mut columns = vec![None; view.stored().columns.len()];
+        let origin_of = |name: &str| stream.origin_of(view, name).ok_or_else(|| lacks(name));
+        let keys = view.join_keys.iter().map(|key| origin_of(&key.name));
+        let keys: Vec<Origin> = keys.collect::<Result<_, _>>()?;
+        let mut fields: Vec<Field> = keys.iter().flat_map(Origin::fields).copied().collect();
+        let mut columns = vec![Slot::Dropped; view.stored().columns.len()];
+        let mut computed = Vec::new();
         for (position, column) in view.columns() {
-            columns[position] = Some(
-                stream
-                    .source_of(&view.definition, column)
-                    .ok_or_else(|| lacks(&column.name))?
-                    .0,
-            );
+            let origin = origin_of(&column.name)?;
+            fields.extend(origin.fields());
+            columns[position] = match origin {
+                Origin::Field(field) => Slot::Field(field),
+                Origin::Computed(..) => {
+                    computed.push(origin);
+                    Slot::Computed(computed.len() - 1)
+                }
+            };
         }
         let event_columns = view.stored().event_positions().unwrap_or_default();
-        let keys: Vec<Field> = keys.collect::<Result<_, _>>()?;
         let mut sources = ColumnSet::default();
-        for field in keys.iter().chain(columns.iter().flatten()) {
+        for field in fields {
             if let Field::Column(position) = field {
-                sources.insert(*position);
+                sources.insert(position);
             }
         }
         Ok(Self {
@@ -119,16 +135,19 @@ impl<'a> Projection<'a> {
             keys,
             sources,
             columns,
+            computed,
             event_columns,
         })
     }
 
     /// A hash of the fields that the view's columns take. It is stored, so it must not change.
     pub(crate) fn digest(&self) -> u64 {
-        let number = |field: &Option<Field>| match field {
-            None => 0,
-            Some(Field::Key(position)) => 2 * *position as u64 + 1,
-            Some(Field::Column(position)) => 2 * *position as u64 + 2,
+        let number = |slot: &Slot| match slot {
+            Slot::Dropped => 0,
+            Slot::Field(Field::Key(position)) => 2 * *position as u64 + 1,
+            Slot::Field(Field::Column(position)) => 2 * *position as u64 + 2,
+            // The expression at a position never changes.
+            Slot::Computed(_) => u64::MAX,
         };
         self.columns
             .iter()
@@ -137,22 +156,21 @@ impl<'a> Projection<'a> {
     }
 
     /// The entity that a version of an event belongs to; `None` if a join key is null.
-    pub fn entity(&self, id: &[Value], values: &[Value]) -> Option<EntityKey> {
-        let parts = self.keys.iter().map(|field| field.value(id, values).key_part());
+    pub fn entity(&self, id: &[Value], values: &[Value], event_time: Timestamp) -> Option<EntityKey> {
+        let parts = self
+            .keys
+            .iter()
+            .map(|it| it.value(id, values, event_time).key_part());
         parts.collect::<Option<_>>().map(EntityKey)
     }
 
     /// The [event key](covey_state::Key::Event) of an event in the view.
     pub fn event(&self, id: &[Value]) -> EntityKey {
-        let fields = self
-            .event_columns
-            .iter()
-            .filter_map(|position| self.columns[*position]);
-        EntityKey(
-            fields
-                .filter_map(|field| field.value(id, &[]).key_part())
-                .collect(),
-        )
+        let part = |position: &usize| match self.columns[*position] {
+            Slot::Field(field) => field.value(id, &[]).key_part(),
+            Slot::Dropped | Slot::Computed(_) => None,
+        };
+        EntityKey(self.event_columns.iter().filter_map(part).collect())
     }
 
     /// The log index of the last write that the view can derive from an event; 0 if there is none.
@@ -170,21 +188,24 @@ impl<'a> Projection<'a> {
         catalog: &dyn Catalog,
         route: impl Fn(&InstalledView, &EntityKey) -> Option<GroupId>,
         events: &[StreamEvent],
-        dropped: &[(EntityKey, Vec<Value>)],
+        dropped: &[EventRow],
     ) -> Result<Vec<(GroupId, DerivedRows)>, Error> {
-        let mut former = BTreeMap::<&EntityKey, Vec<&Vec<Value>>>::new();
-        for (id, values) in dropped {
-            former.entry(id).or_default().push(values);
+        let mut former = BTreeMap::<&EntityKey, Vec<(Timestamp, &Vec<Value>)>>::new();
+        for row in dropped {
+            former
+                .entry(&row.id)
+                .or_default()
+                .push((row.event_time, &row.values));
         }
         let versions: Vec<_> = events.iter().map(|it| it.versions_for(&self.sources)).collect();
         let mut by_entity = HashMap::<EntityKey, Vec<(&StreamEvent, &[StoredVersion])>>::new();
         for (event, versions) in events.iter().zip(&versions).filter(|(_, it)| !it.is_empty()) {
-            for values in event
+            for (event_time, values) in event
                 .rows()
                 .chain(former.get(&event.id).into_iter().flatten().copied())
             {
                 if let Some(events) = self
-                    .entity(&event.id_values, values)
+                    .entity(&event.id_values, values, event_time)
                     .map(|entity| by_entity.entry(entity).or_default())
                     && events.last().is_none_or(|(last, _)| last.id != event.id)
                 {
@@ -233,29 +254,36 @@ impl<'a> Projection<'a> {
             .map(|(it, _)| it.row.log_index)
             .max()
             .unwrap_or_default();
-        let has_key = |values: &&[Value]| {
-            self.keys
-                .iter()
-                .zip(key)
-                .all(|(field, part)| field.value(id, values) == part)
+        let has_key = |values: &[Value], event_time: Timestamp| {
+            let mut parts = self.keys.iter().zip(key);
+            parts.all(|(origin, part)| *origin.value(id, values, event_time) == *part)
         };
         let same_time =
             versions.chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
         for (version, values) in same_time.filter_map(<[_]>::last) {
+            let event_time = version.row.event_time;
+            let values = values.as_deref().filter(|it| has_key(it, event_time));
+            let mut computed = Vec::new();
+            if let Some(values) = values {
+                computed.extend(
+                    self.computed
+                        .iter()
+                        .map(|it| it.value(id, values, event_time).into_owned()),
+                );
+            }
             let row = ProjectedRow {
                 key,
                 id,
-                values: values.as_deref().filter(has_key),
+                values,
+                computed,
                 is_deletion: version.deleted,
-                times: (version.row.event_time, version.row.created_time),
+                times: (event_time, version.row.created_time),
                 state: LogTime {
                     time: event.time,
                     index,
                 },
             };
-            let values = key
-                .iter()
-                .chain(self.columns.iter().map(|field| row.value(*field)));
+            let values = key.iter().chain(self.columns.iter().map(|slot| row.value(*slot)));
             rows.bytes += values.map(|it| VALUE_BYTES + it.content_bytes()).sum::<usize>();
             rows.rows.push(row);
         }

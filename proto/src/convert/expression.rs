@@ -4,7 +4,7 @@ mod keywords;
 mod time;
 
 use covey_state::Value;
-use covey_state::catalog::transformation::{DEPTH_MAX, Expression, Function, Transformation};
+use covey_state::catalog::transformation::{DEPTH_MAX, Expression, Function, Transformation, is_json_path};
 use sqlparser::ast::{self, BinaryOperator as Binary, Expr, UnaryOperator as Unary};
 use sqlparser::dialect::GenericDialect;
 use sqlparser::parser::{Parser, ParserError};
@@ -19,7 +19,7 @@ const TEXT_BYTES_MAX: usize = 4_096;
 const QUOTED_MAX: usize = 60;
 
 /// Function aliases used by other SQL databases.
-const ALIASES: [(&str, Function); 11] = [
+const ALIASES: [(&str, Function); 13] = [
     ("pow", Function::Power),
     ("ceiling", Function::Ceil),
     ("substr", Function::Substring),
@@ -31,6 +31,8 @@ const ALIASES: [(&str, Function); 11] = [
     ("datediff", Function::DateDiff),
     ("datetrunc", Function::DateTrunc),
     ("instr", Function::Position),
+    ("list_element", Function::ListExtract),
+    ("list_mean", Function::ListMean),
 ];
 
 /// Type names accepted in casts.
@@ -122,7 +124,20 @@ fn negated(is_negated: bool, expression: Expression) -> Expression {
 fn call<'a>(function: Function, arguments: impl IntoIterator<Item = &'a Expr>, depth: usize) -> ParseResult {
     let arguments = convert_all(arguments, depth)?;
     time::check_arguments(function, &arguments)?;
+    check_json_path(function, &arguments)?;
     Ok(Expression::Call(function, arguments))
+}
+
+/// Rejects an invalid path, which would otherwise make every result null.
+fn check_json_path(function: Function, arguments: &[Expression]) -> Result<(), String> {
+    match (function, arguments) {
+        (Function::JsonExtract, [_, Expression::Constant(Value::String(path))]) if !is_json_path(path) => {
+            Err(format!(
+                "`{path}` is not a JSON path such as `$.items[0].sku` or `$.\"unit price\"`"
+            ))
+        }
+        _ => Ok(()),
+    }
 }
 
 fn convert_all<'a>(

@@ -105,6 +105,39 @@ def test_no_file_keeps_a_value_of_a_list_window_or_the_key_of_another_entity(
     wait_until(lambda: not files_with_secrets(tmp_path))
 
 
+def test_no_file_keeps_a_computed_value_or_key(cluster: Cluster, tmp_path: Path) -> None:
+    client = cluster.client
+    events = stream(client)
+    shop = events.by("shop")
+    features = [
+        events.by(events["device"].upper(), events["ts"].weekday()).count("7d").alias("keyed"),
+        shop[events["street"].upper()].last_n(2, "7d").alias("streets"),
+        shop[events["customer"].length() > 0].last_n(5, "7d").alias("common"),
+        events.by()["latitude"].mean(5).alias("mean"),
+    ]
+    events.training_set(features, label="y", name="whole")
+    secrets = [*PEOPLE[0], DEVICE.upper(), STREET.upper()]
+    assert files_with_secrets(tmp_path, [DEVICE.upper()])
+
+    client.erase({"customer": CUSTOMER}, rewrite_datasets=True)
+
+    # The next two orders have the street in their window.
+    assert ids(client, "whole") == [*range(ERASED), *range(ERASED + 3, 20)]
+    wait_until(lambda: not files_with_secrets(tmp_path, secrets))
+    assert set(events.training_set(features, label="y", name="again")["mean"].to_pylist()) == {None, 1.5}
+
+
+@pytest.mark.parametrize("function", ["sum", "mean"])
+def test_a_statistic_of_the_last_value_alone_is_erased_as_its_copy(cluster: Cluster, function: str) -> None:
+    client = cluster.client
+    events = stream(client)
+    events.training_set([getattr(events.by("shop")["latitude"], function)(1)], label="y", name="whole")
+
+    client.erase({"customer": CUSTOMER}, rewrite_datasets=True)
+
+    assert ids(client, "whole") == [*range(ERASED), *range(ERASED + 2, 20)]
+
+
 def order(number: int, shop: str, person: Sequence[str] = ("c1", "d1", "High St")) -> dict[str, object]:
     """An order without a label, after those of `orders`."""
     time = pd.Timestamp("2025-01-03") + pd.Timedelta(hours=number)

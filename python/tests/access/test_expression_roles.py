@@ -5,6 +5,7 @@ import pyarrow.flight as flight
 import pytest
 from support import launcher
 from support.callers import Caller, grant
+from support.manual import Shell
 
 import covey
 
@@ -187,3 +188,70 @@ def test_a_masked_key_cannot_be_reached_by_a_search_or_a_changed_description(cli
         engineer.nearest("tastes", "taste", vector=[1.0, 0.0])
     with pytest.raises(covey.PermissionDeniedError, match="made of a PII column"):
         engineer.apply(covey.Entity("tastes", {"email/attempt": "string"}, description="Tastes"))
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you", "ignore:.*null")
+def test_a_computed_value_inherits_the_marks_of_its_inputs(clients):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins().assign(id=range(200))
+    admin.events("visits", rows, id="id", time="ts", pii=["email"])
+
+    def revealing(events):
+        device, email = events.by("device"), events["email"]
+        return [
+            device[email.upper()].last("1d").alias("copy"),
+            device[covey.when(email.starts_with("user1"), 1, 0) / 1].sum("1d").alias("sum"),
+            device[1 / covey.when(email.starts_with("user1"), 1, 0)].count("1d").alias("count"),
+            device.where(email.starts_with("user1")).count("1d").alias("filtered"),
+        ]
+
+    def build(client, features=revealing, name="secret"):
+        events = client.events("visits")
+        return events.training_set([events["tries"], *features(events)], label="bad", name=name)
+
+    with pytest.raises(covey.PermissionDeniedError, match="email"):
+        build(engineer)
+    names = ["copy", "sum", "count", "filtered"]
+    assert [build(admin).to_pylist()[2][it] for it in names] == ["USER1@EXAMPLE.ORG", 1, 1, 1]
+
+    assert {build(engineer)[it].null_count for it in names} == {200}
+    assert "example.org" not in str(engineer.history("visits_by_device").to_pylist()).lower()
+    # The view can still gain other windows.
+    added = build(engineer, lambda it: [it.by("device")[it["tries"] * 2].sum(2).alias("open")], "open")
+    assert added["open"].to_pylist()[:3] == [0, 2, 20]
+    with pytest.raises(covey.InvalidError, match="join keys are never masked"):
+        build(admin, lambda it: [it.by(it["email"].lower()).count("1d")], "keyed")
+
+    def joined(events):
+        table = events.client.table("people", [{"email": "USER1@EXAMPLE.ORG", "age": 41}], key="email")
+        return [events.join(table, on=events["email"].upper())["age"].alias("age")]
+
+    assert build(admin, joined, "joined")["age"].to_pylist()[:2] == [None, 41]
+    with pytest.raises(covey.PermissionDeniedError, match="email"):
+        build(engineer, joined, "joined")
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you", "ignore:.*null")
+def test_a_later_mark_covers_computed_columns_also_in_a_restored_view(clients, callers, tmp_path):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins().assign(id=range(200))
+    events = admin.events("signups", rows, id="id", time="ts")
+    device, email = events.by("device"), events["email"]
+    is_first = 1 / covey.when(email.starts_with("user1"), 1, 0)
+    features = [device[email.upper()].last("1d"), device[is_first].count("1d"), device["tries"].sum("1d")]
+    events.training_set(features, label="bad")
+    assert "EXAMPLE" in str(engineer.history("signups_by_device").to_pylist())
+
+    admin.events("signups", rows, pii=["email"])
+    shell = Shell(tmp_path)
+    shell.environment |= {"COVEY_ENDPOINT": callers["admin"].endpoint, "COVEY_TOKEN": callers["admin"].token}
+    output = shell.run(
+        "covey backup create b; covey restore b --only view/signups_by_device --as copied 2>&1"
+    )
+
+    assert "which a PII mark would not mask" in output
+    assert "EXAMPLE" in str(admin.history("copied").to_pylist())
+    for view in ("signups_by_device", "copied"):
+        history = engineer.history(view).to_pylist()
+        assert "example" not in str(history).lower()
+        assert {it["tries"] for it in history} == {1, 9}

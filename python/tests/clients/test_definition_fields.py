@@ -45,14 +45,15 @@ EFFECTIVE = {
     "FeatureView": (
         "name description entity columns ttl_micros future_tolerance_micros aggregates retention_micros "
         "indexes "
-        "event_key stream owner tags"
+        "event_key stream computed owner tags"
     ),
     "Column": "name data_type nullable rules pii element dimension renamed_from model_readers",
     "Rule": "min max one_of",
     "VectorIndex": "column similarity connectivity build_effort search_effort filter_columns",
     "ValueList": "values",
     "Aggregate": (
-        "column function window_micros condition quantile step_micros name count offset_micros lifetime"
+        "column function window_micros condition quantile step_micros name count offset_micros lifetime "
+        "half_life_micros"
     ),
     "FeatureService": "name description views request owner tags transformations",
     "ViewSelection": "view features role keys",

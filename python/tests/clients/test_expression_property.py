@@ -42,6 +42,13 @@ FUNCTIONS = {
 }
 # Their last digits differ between systems, so they are not operands of comparisons.
 ROUNDED = {"std": "stddev_samp(v)", "var": "var_samp(v)"}
+# The functions that can be limited to the latest values.
+COUNTED = ("count", "sum", "mean", "min", "max", "n_unique", "std", "var")
+WEIGHT = "pow(0.5, age / 7200)"
+DECAYED = {
+    "decayed_sum": f"coalesce(sum(v * {WEIGHT}), 0)",
+    "decayed_mean": f"sum(v * {WEIGHT}) / sum({WEIGHT})",
+}
 ARITHMETIC = {
     "+": operator.add,
     "-": operator.sub,
@@ -96,30 +103,60 @@ class Generator:
     def __init__(self, random: Random, events: covey.Events, rates: covey.Table) -> None:
         self.random, self.events, self.rates = random, events, rates
 
+    def keys(self) -> list[Pair]:
+        """Keys, with `@` for their event in SQL."""
+        events = self.events
+        card, shop = Pair("card", "@.card"), Pair("shop", "@.shop")
+        weekday = Pair(events["ts"].weekday(), "dayofweek(@.ts)")
+        is_web = Pair(events["channel"] == "web", "(@.channel = 'web')")
+        return self.random.choice([[card], [shop], [shop, card], [], [shop, weekday], [is_web]])
+
+    def filter(self) -> Pair:
+        """A condition on the earlier event `p`."""
+        events, choice = self.events, self.random.choice
+        name, value, sql = choice(
+            [
+                ("channel", "it's", "'it''s'"),
+                ("Amount", 40.5, "40.5"),
+                ("units", -3, "-3"),
+                ("Amount", events["units"], "p.units"),
+            ]
+        )
+        symbol = choice(list(COMPARISONS))
+        test = Pair(COMPARISONS[symbol](events[name], value), f"(p.{name} {symbol} {sql})")
+        either = Pair(test.value | events["units"].is_null(), f"({test.sql} or p.units is null)")
+        return choice([test, test, either, Pair(~test.value, f"(not {test.sql})")])
+
     def window(self, functions: dict[str, str]) -> Pair:
-        choice = self.random.choice
-        keys, column = choice([["card"], ["shop"], ["shop", "card"]]), choice(["Amount", "units", "loss"])
-        group, tests = self.events.by(*keys), ["p.ts < e.ts", *(f"p.{it} = e.{it}" for it in keys)]
+        events, choice = self.events, self.random.choice
+        keys = self.keys()
+        group = events.by(*(it.value for it in keys))
+        tests = ["p.ts < e.ts", *(f"{it.sql.replace('@', 'p')} = {it.sql.replace('@', 'e')}" for it in keys)]
         for _ in range(choice([0, 0, 1, 2])):
-            name, value, sql = choice(
-                [("channel", "it's", "'it''s'"), ("Amount", 40.5, "40.5"), ("units", -3, "-3")]
-            )
-            symbol = choice(list(COMPARISONS))
-            group = group.where(COMPARISONS[symbol](self.events[name], value))
-            tests.append(f"p.{name} {symbol} {sql}")
-        window, offset, method = choice([*WINDOWS, "lifetime"]), 0, choice(list(functions))
+            condition = self.filter()
+            group = group.where(condition.value)
+            tests.append(condition.sql)
+        method = choice(list(functions))
+        window, offset = choice([*WINDOWS, "1D" if method in DECAYED else "lifetime"]), 0
         if window != "lifetime":
             (length, step), offset = WINDOWS[window], choice([0, 0, HOUR if window != "2w" else DAY])
             tests.append(f"epoch(p.ts) >= floor((epoch(e.ts) - {length + offset}) / {step}) * {step}")
             tests += [f"epoch(p.ts) < floor((epoch(e.ts) - {offset}) / {step}) * {step}"] if offset else []
-        column = choice([column, "id"]) if hasattr(group, method) else column
-        tests += [f"p.{column} is not null", "p.settled < e.ts" if column == "loss" else "true"]
-        where = " and ".join(tests)
-        rows = f"select p.{column} v, p.ts s, epoch(e.ts) - epoch(p.ts) age from events p where {where}"
-        has_keys = " and ".join(f"e.{it} is not null" for it in keys)
-        function = getattr(group if column == "id" else group[column], method)
+        columns = [Pair(it, f"p.{it}") for it in ("Amount", "units", "loss")]
+        columns.append(Pair(events["Amount"] * events["units"], "(p.Amount * p.units)"))
+        columns.append(Pair(events["units"].fill_null(9), "coalesce(p.units, 9)"))
+        column = choice(columns)
+        column = choice([column, Pair("id", "p.id")]) if hasattr(group, method) else column
+        tests += [f"{column.sql} is not null", "p.settled < e.ts" if column.sql == "p.loss" else "true"]
+        options: dict[str, Any] = {"window": window, "offset": timedelta(seconds=offset)}
+        options |= {"half_life": "2h"} if method in DECAYED else {}
+        options |= {"last": choice([None, 1, 3, 20])} if method in COUNTED else {}
+        where = f"{' and '.join(tests)} order by p.ts desc limit {options.get('last') or EVENTS}"
+        rows = f"select {column.sql} v, p.ts s, epoch(e.ts) - epoch(p.ts) age from events p where {where}"
+        has_keys = " and ".join(["true", *(f"{it.sql.replace('@', 'e')} is not null" for it in keys)])
+        function = getattr(group if column.sql == "p.id" else group[column.value], method)
         sql = f"(case when {has_keys} then (select {functions[method]} from ({rows})) end)"
-        return Pair(function(window, offset=timedelta(seconds=offset)), sql)
+        return Pair(function(**options), sql)
 
     def leaf(self) -> Pair:
         events = self.events
@@ -189,7 +226,7 @@ class Generator:
             value, sql = self.leaf()
             return Pair(value.log(), f"ln(nullif(greatest({sql}, 0), 0))")
         if kind == 1:
-            return self.window(ROUNDED)
+            return self.window(ROUNDED | DECAYED)
         return self.condition(kind - 2) if kind < 4 else self.number(self.random.randrange(3))
 
 

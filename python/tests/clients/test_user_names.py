@@ -40,8 +40,8 @@ def test_a_rejected_definition_is_reported_as_its_feature(deployed: Deployed) ->
         (new["amount"].quantile(2.0, "1d") + 1, "feature `home__shop_amount_quantile_2.0_1d`: q is invalid"),
         (new.count("1h", step="7h"), "feature `home__shop_count_1h_step_7h`: step is invalid: 7h"),
         (
-            card.where(payments["prediction"] > 1.5).count("1d").alias("odd"),
-            "feature `odd`: where is invalid",
+            card[payments["prediction"] * 2].quantile(1.5, "1d").alias("odd"),
+            "feature `odd`: q is invalid",
         ),
         (payments["event_time"].hour("Mars/Base").alias("a__b"), "feature `a__b` is invalid: unknown time"),
     ]:
@@ -125,6 +125,21 @@ def test_an_export_explains_its_generated_names(
     assert 'count_1d where "net__fee" > 0.5\n' in exported
     (tmp_path / "data.yaml").write_text(deployed.data.to_yaml())
     assert {it.action for it in client.plan(tmp_path / "data.yaml")} == {"unchanged"}
+
+
+def test_computed_columns_and_keys_have_the_names_of_their_expressions(client: covey.Client) -> None:
+    rows = [{"id": it, "ts": f"2026-01-0{it + 1}", "mail": "A", "qty": it, "y": it % 2} for it in range(4)]
+    sales = client.events("sales", rows, id="id", time="ts")
+    people = client.table("people", [{"mail": "a", "age": 41}], key="mail")
+    mail = sales["mail"].lower()
+    features = [sales.by(mail)[sales["qty"] * 2].sum("1d"), sales.join(people, on=mail)["age"]]
+
+    exported = sales.training_set(features, label="y").to_yaml()
+
+    comments = [it.partition("  # ")[2] for it in exported.splitlines()]
+    assert {"sales by mail_lower", "mail_lower", "qty_times_2"} <= set(comments)
+    assert "qty_times_2_sum_1d" in " ".join(comments)
+    assert not GENERATED.search(" ".join(comments))
 
 
 def test_a_line_break_in_a_name_stays_in_its_comment(client: covey.Client, tmp_path: Path) -> None:

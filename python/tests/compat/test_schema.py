@@ -38,7 +38,7 @@ YAML_ONLY = re.compile(
     r"Entity\.join_keys\.(name|type)|FeatureService\.(request|transformations)\.(name|type|pii|expression)"
     r"|Deployment\.(outputs\.rules\.(code|when)|rollout\.(limits|steps\.(share|for))|replicas\.target)"
     r"|Deployment\.(average\.others\.weight|retrieval\.sources\.(list|nearest))"
-    r"|Model\.(command|image|files)|Pipeline\.run(\..*)?"
+    r"|FeatureView\.computed\.(name|expression)|Model\.(command|image|files)|Pipeline\.run(\..*)?"
 )
 PYTHON_ONLY = re.compile(r"FeatureService\.pii|.*\.member")
 

@@ -68,6 +68,12 @@ PAYMENTS: list[covey.Definition] = [
         request={"amount": "float64", "channel": "string"},
     ),
     covey.FeatureService(
+        name="domain_risk",
+        views=[covey.Selection("orders_by_domain", ["count_1d"])],
+        request={"email": "string"},
+        transformations={"domain": "lower(split_part(email, '@', 2))"},
+    ),
+    covey.FeatureService(
         name="card_risk",
         views=[
             covey.Selection("card_profile", ["account_id"]),
@@ -124,6 +130,13 @@ REFERENCED: list[covey.Definition] = [
         entity="account",
         columns=[covey.Column("amount", "float64")],
         aggregates=[covey.Aggregate("amount", "sum", "7d")],
+    ),
+    covey.Entity(name="domain", join_keys={"domain": "string"}),
+    covey.FeatureView(
+        name="orders_by_domain",
+        entity="domain",
+        columns=[covey.Column("order_id", "int64")],
+        aggregates=[covey.Aggregate("order_id", "count", "1d", name="count_1d")],
     ),
     covey.Entity(name="item_horizon", join_keys={"item_id": "int64", "horizon": "int64"}),
     covey.FeatureView(

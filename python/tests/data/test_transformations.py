@@ -199,7 +199,7 @@ def test_an_invalid_definition_is_rejected_when_it_is_declared(tmp_path: Path) -
             ),
             ({"a": "b", "b": "1"}, "`b` is no feature of the service"),
             ({"a": "1 +"}, r"transformations\[0\].expression"),
-            ({"card_id": "1"}, "`card_id` is there twice"),
+            ({"card_id": "1"}, "it is int64, but the join key `card_id` is string"),
         ]:
             with pytest.raises(covey.InvalidError, match=reason):
                 service(**transformations)

@@ -36,6 +36,7 @@ GUIDES = [
 STANDALONE = {
     "docs/guides/expressions.md#from-events-to-an-endpoint": "",
     "docs/guides/expressions.md#a-first-model-without-labels": "",
+    "docs/guides/feature-cookbook.md": "",
     "docs/guides/forecasting.md": "",
     "docs/guides/import-models.md#python-runtime": "--python-runtime $(command -v python)",
     "docs/guides/recommendations.md": "",

@@ -242,6 +242,7 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
             aggregates,
             annotations: Default::default(),
             indexes: Vec::new(),
+            computed: Vec::new(),
         },
         changed_at: Timestamp::from_micros(0),
         kept_since: None,

@@ -4,6 +4,7 @@
 //! every later one; tiles stored under one version remain valid under every later one.
 
 pub(crate) mod backfill;
+mod computed;
 mod dependents;
 mod event_roles;
 mod evolution;
@@ -149,6 +150,16 @@ pub(crate) fn declare_view(
         definition.clone()
     };
     let (kept_since, derived_in) = stored_stream::origin(draft, definition, existing.as_ref())?;
+    ensure(
+        definition.computed.is_empty() || derived_in.is_some(),
+        "computed",
+        || {
+            format!(
+                "view `{}` is not derived from a stored stream; declare it with the `stream` that stores its events",
+                definition.name
+            )
+        },
+    )?;
     let mut loads = existing.as_ref().map(|it| it.loads.clone()).unwrap_or_default();
     // An open load's rows follow the previous declaration.
     loads.abandon(draft.now);

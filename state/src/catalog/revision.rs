@@ -12,6 +12,7 @@ use crate::catalog::rule_features::RuleFeatures;
 use crate::catalog::window::Aggregate;
 use crate::catalog::window::condition::to_text;
 use crate::catalog::{FeatureService, InstalledView, ViewSelection};
+use crate::entity::JoinKey;
 use crate::time_span::format_time_span;
 
 /// The revision that the upgrade to cluster version 3 creates for every service. Older objects are pinned to it.
@@ -93,8 +94,8 @@ impl ServiceRevision {
     /// The definitions of all features, in vector order.
     pub fn features(&self) -> Vec<FeatureDefinition> {
         let selections = self.service.views.iter();
-        let stored = selections
-            .filter_map(|it| Some(stored_features(self.views.get(&it.view)?, it, &self.service.name)));
+        let stored =
+            selections.filter_map(|it| Some(stored_features(self.views.get(&it.view)?, it, &self.service)));
         let request = self.service.request.iter().map(|feature| FeatureDefinition {
             name: feature.name.clone(),
             text: format!("{} from the request", feature.data_type),
@@ -143,14 +144,21 @@ impl ServiceRevision {
     }
 }
 
-fn stored_features(view: &InstalledView, selection: &ViewSelection, service: &str) -> Vec<FeatureDefinition> {
+fn stored_features(
+    view: &InstalledView,
+    selection: &ViewSelection,
+    service: &FeatureService,
+) -> Vec<FeatureDefinition> {
     let declared = &view.definition;
     let all = view.definition.feature_names();
-    let keys: Vec<&str> = view
-        .join_keys
-        .iter()
-        .map(|key| selection.key_name(&key.name))
-        .collect();
+    let describe_key = |key: &JoinKey| {
+        let name = selection.key_name(&key.name);
+        match service.transformations.iter().find(|it| it.name == name) {
+            Some(computed) => format!("{name} = {}", computed.text),
+            None => name.to_owned(),
+        }
+    };
+    let keys: Vec<String> = view.join_keys.iter().map(describe_key).collect();
     let define = |name: &String| {
         let index = all.iter().position(|known| known == name)?;
         let (mut text, columns) = match index.checked_sub(declared.columns.len()) {
@@ -166,7 +174,7 @@ fn stored_features(view: &InstalledView, selection: &ViewSelection, service: &st
         let position = |name: &String| Some((declared.name.clone(), view.stored().column_position(name)?));
         let columns: Vec<_> = columns.into_iter().filter_map(position).collect();
         // A count of rows has no column that tells a shared view from one of the same name in another project.
-        if columns.is_empty() && project_of(&declared.name) != project_of(service) {
+        if columns.is_empty() && project_of(&declared.name) != project_of(&service.name) {
             text = format!("{text} of {}", declared.name);
         }
         Some(FeatureDefinition {

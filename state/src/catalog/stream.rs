@@ -80,8 +80,11 @@ impl InstalledView {
         })
     }
 
-    /// The field of this stored stream that a column of a derived view takes.
+    /// The field of this stored stream that a column of a derived view takes; `None` for a computed one.
     pub fn source_of(&self, view: &FeatureView, column: &Column) -> Option<(Field, DataType)> {
+        if view.computation(&column.name).is_some() {
+            return None;
+        }
         self.field(&column.name)
             .or_else(|| self.field(view.former_name(column)?))
     }

@@ -11,6 +11,8 @@ mod compute;
 mod float32;
 mod formula;
 mod function;
+mod json;
+mod lists;
 mod signature;
 mod strings;
 
@@ -25,6 +27,7 @@ pub use calendar::{TimeUnit, is_time_zone, parse_utc};
 pub use float32::Float32Features;
 pub use formula::Formula;
 pub use function::Function;
+pub use json::is_json_path;
 
 /// Maximum number of transformations per service.
 pub const TRANSFORMATIONS_MAX: usize = 200;
@@ -84,6 +87,11 @@ impl Expression {
     /// Whether it calls a function that release 0.2 lacks.
     pub(crate) fn needs_v3(&self) -> bool {
         matches!(self, Self::Call(function, arguments) if function.needs_v3() || arguments.iter().any(Self::needs_v3))
+    }
+
+    /// Whether it calls a function that release 0.4 lacks.
+    pub(crate) fn needs_v5(&self) -> bool {
+        matches!(self, Self::Call(function, arguments) if function.needs_v5() || arguments.iter().any(Self::needs_v5))
     }
 
     /// The names of the features that it reads.

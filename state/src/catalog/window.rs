@@ -27,6 +27,8 @@ pub const LONG_WINDOW_MICROS_MAX: i64 = 3_653 * DAY;
 pub const LIFETIME_MICROS: i64 = 36_500_000 * DAY;
 /// Maximum length of a list-valued aggregate.
 pub const LIST_LENGTH_MAX: u16 = 100;
+/// The longest decayed window with its step, in half-lives. Tiles depend on it, so it must never change.
+pub const HALF_LIVES_MAX: i64 = 256;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
 /// The column of a count of rows. Since cluster version 4.
@@ -125,6 +127,24 @@ pub enum Function {
     /// The same for the oldest value.
     #[n(14)]
     TimeSinceFirst,
+    /// The oldest values as a list, the oldest first.
+    #[n(15)]
+    FirstN,
+    /// The newest distinct values as a list, the newest first.
+    #[n(16)]
+    LastNDistinct,
+    /// The share of the most frequent value; null when there is none.
+    #[n(17)]
+    TopShare,
+    /// The sum of the values, each weighted by `2^-(age / half-life)`.
+    #[n(18)]
+    DecayedSum,
+    /// The mean with the same weights; null when there is no value.
+    #[n(19)]
+    DecayedMean,
+    /// The least-squares slope of the last values, per row; null when there are fewer than two.
+    #[n(20)]
+    Trend,
 }
 
 impl Function {
@@ -141,9 +161,15 @@ impl Function {
             | Self::Stddev
             | Self::Quantile
             | Self::TimeSinceLast
-            | Self::TimeSinceFirst => DataType::Float64,
+            | Self::TimeSinceFirst
+            | Self::TopShare
+            | Self::DecayedSum
+            | Self::DecayedMean
+            | Self::Trend => DataType::Float64,
             Self::First => column,
-            Self::TopK | Self::LastN => Element::new(column).map_or(column, DataType::List),
+            Self::TopK | Self::LastN | Self::FirstN | Self::LastNDistinct => {
+                Element::new(column).map_or(column, DataType::List)
+            }
         }
     }
 
@@ -158,7 +184,21 @@ impl Function {
 
     /// Whether it returns a list of up to [`Aggregate::count`] values.
     pub const fn yields_list(self) -> bool {
-        matches!(self, Self::TopK | Self::LastN)
+        matches!(
+            self,
+            Self::TopK | Self::LastN | Self::FirstN | Self::LastNDistinct
+        )
+    }
+
+    /// Whether it weights values by [`Aggregate::half_life_micros`].
+    pub const fn decays(self) -> bool {
+        matches!(self, Self::DecayedSum | Self::DecayedMean)
+    }
+
+    /// Whether it can be limited to the [`Aggregate::last`] values.
+    pub const fn takes_last(self) -> bool {
+        let reads_newest = matches!(self, Self::Last | Self::TimeSinceLast);
+        !(self.yields_list() || self.decays() || reads_newest || matches!(self, Self::TopShare))
     }
 
     /// Whether it needs only the oldest or the newest value with its event time. These need cluster version 3.
@@ -168,7 +208,7 @@ impl Function {
 
     /// Whether tiles hold some of the column's values unchanged.
     pub(crate) const fn keeps_values(self) -> bool {
-        self.yields_list() || self.reads_one_value()
+        self.yields_list() || self.reads_one_value() || matches!(self, Self::TopShare)
     }
 
     /// Whether its result exposes values, rather than only their count or event time.
@@ -206,6 +246,12 @@ impl fmt::Display for Function {
             Self::First => "first",
             Self::TimeSinceLast => "time_since_last",
             Self::TimeSinceFirst => "time_since_first",
+            Self::FirstN => "first_n",
+            Self::LastNDistinct => "last_n_distinct",
+            Self::TopShare => "top_share",
+            Self::DecayedSum => "decayed_sum",
+            Self::DecayedMean => "decayed_mean",
+            Self::Trend => "trend",
         })
     }
 }
@@ -238,7 +284,7 @@ pub struct Aggregate {
     #[n(6)]
     #[serde(skip)]
     pub title: Option<String>,
-    /// How many values a [`Function::TopK`] or [`Function::LastN`] yields at most; 0 for other functions.
+    /// The maximum length of a list; 0 for other functions.
     #[n(7)]
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
@@ -252,6 +298,16 @@ pub struct Aggregate {
     #[n(9)]
     #[serde(skip)]
     pub cleared_in: Option<u32>,
+    /// If not 0, only this many of the window's newest values count. Since cluster version 5.
+    #[n(10)]
+    #[cbor(skip_if = "is_zero")]
+    #[serde(skip)]
+    pub last: u16,
+    /// The half-life of a decayed function, in microseconds; 0 for other functions.
+    #[n(11)]
+    #[cbor(skip_if = "is_zero")]
+    #[serde(skip)]
+    pub half_life_micros: i64,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -272,6 +328,8 @@ impl Aggregate {
             title: None,
             count: 0,
             offset_micros: 0,
+            last: 0,
+            half_life_micros: 0,
         }
     }
 
@@ -285,7 +343,16 @@ impl Aggregate {
             (Function::Quantile, permille) => format!("p{}_{}", permille / 10, permille % 10),
             (Function::TopK, _) => format!("top{}", self.count),
             (Function::LastN, _) => format!("last{}", self.count),
+            (Function::FirstN, _) => format!("first{}", self.count),
+            (Function::LastNDistinct, _) => format!("last{}_distinct", self.count),
+            (function, _) if function.decays() => {
+                format!("{function}_{}", format_time_span(self.half_life_micros))
+            }
             (function, _) => function.to_string(),
+        };
+        let function = match self.last {
+            0 => function,
+            last => format!("{function}_last{last}"),
         };
         let name = if self.counts_rows() {
             format!("{function}_{}", self.length())
@@ -338,6 +405,15 @@ impl Aggregate {
     /// Whether it has a function or a field that release 0.2 cannot decode, or is a lifetime window.
     pub(crate) const fn needs_v3(&self) -> bool {
         self.function.reads_one_value() || self.offset_micros != 0 || self.is_lifetime()
+    }
+
+    /// Whether it has a function or a field that release 0.4 cannot decode.
+    pub(crate) const fn needs_v5(&self) -> bool {
+        let is_new = matches!(
+            self.function,
+            Function::FirstN | Function::LastNDistinct | Function::TopShare | Function::Trend
+        );
+        is_new || self.function.decays() || self.last != 0 || self.half_life_micros != 0
     }
 
     /// How far before the read time it needs rows, in microseconds.

@@ -269,7 +269,10 @@ impl Limits {
             Function::Variance | Function::Stddev => Some(SQUARED_MAGNITUDE_MAX),
             Function::DistinctCount
             | Function::TopK
+            | Function::TopShare
             | Function::LastN
+            | Function::LastNDistinct
+            | Function::FirstN
             | Function::First
             | Function::TimeSinceLast
             | Function::TimeSinceFirst => None,
@@ -279,9 +282,12 @@ impl Limits {
             | Function::Min
             | Function::Max
             | Function::Last
+            | Function::DecayedSum
+            | Function::DecayedMean
+            | Function::Trend
             | Function::Quantile => Some(AGGREGATED_MAGNITUDE_MAX),
         });
-        let is_listed = windows().any(|window| window.function.keeps_values());
+        let is_listed = windows().any(|window| window.function.keeps_values() || window.last > 0);
         let magnitude = magnitudes.reduce(f64::min);
         Self {
             magnitude,

@@ -46,6 +46,39 @@ pub struct OutboxEntry {
     #[n(3)]
     #[serde(skip)]
     pub claimed: Option<u64>,
+    /// The event time of each of `dropped`, on which a computed join key may depend. Since cluster version 5.
+    #[n(4)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub dropped_times: Vec<Timestamp>,
+}
+
+/// A row of a stored stream.
+#[derive(Debug, Clone, PartialEq)]
+pub struct EventRow {
+    pub id: EntityKey,
+    pub event_time: Timestamp,
+    pub values: Vec<Value>,
+}
+
+impl OutboxEntry {
+    /// The rows of [`Self::dropped`]. An entry without their times is older than every view that would need them.
+    pub fn into_dropped(self) -> impl Iterator<Item = EventRow> {
+        let times = self.dropped_times.into_iter().chain(std::iter::repeat(self.at));
+        let rows = self.dropped.into_iter().zip(times);
+        rows.map(|((id, values), event_time)| EventRow {
+            id,
+            event_time,
+            values,
+        })
+    }
+}
+
+impl EventRow {
+    /// The parts of its ID.
+    pub fn id_values(&self) -> Vec<Value> {
+        self.id.0.iter().map(Value::from).collect()
+    }
 }
 
 /// The record under [`crate::Key::Derivation`]: a group's position in a pass over the events of a view.

@@ -7,6 +7,7 @@
 //! Invariant: a tile is a function of the set of rows in its hop, not of their arrival order; a tile rebuilt
 //! from history equals the stored one in every value it yields.
 
+mod decay;
 mod distinct;
 mod frequent;
 mod layout;
@@ -14,6 +15,7 @@ mod quantiles;
 mod recent;
 mod squares;
 mod stored;
+mod value;
 
 use serde::{Deserialize, Serialize};
 
@@ -201,10 +203,20 @@ impl Tile {
     /// Adds `row`.
     pub fn observe(&mut self, row: &Row, layout: &Layout<'_>) {
         self.count_rows(entry_index(row.version()), Some(row.created_time), 1);
-        observe_parts(&mut self.columns, &layout.columns, row, |column, value| {
+        pad_to(&mut self.columns, layout.columns.len());
+        for (column, source) in self.columns.iter_mut().zip(&layout.columns) {
+            let Some(value) = source.value(row) else {
+                continue;
+            };
             // Only a count accepts other values than numbers.
-            column.observe(row.version(), value.as_number().unwrap_or(0.0));
-        });
+            let number = value.as_number().unwrap_or(0.0);
+            let term = source
+                .decay
+                .map_or(Some(number), |it| it.term(row.event_time, number));
+            if let Some(term) = term {
+                column.observe(row.version(), term);
+            }
+        }
         if !layout.has_no_details() {
             self.observe_details(row, layout);
         }
@@ -230,7 +242,7 @@ impl Tile {
         pad_to(&mut lists.recent, layout.recent.len());
         for (recent, source) in lists.recent.iter_mut().zip(&layout.recent) {
             if let Some(value) = source.value(row) {
-                recent.add(source.rank(row.version()), value, source.kept.count);
+                recent.add(source.rank(row.version()), value, source.kept);
             }
         }
     }

@@ -130,6 +130,8 @@ impl Deployment {
             (Feature::ClusteredComparisons, rollout.iter().any(|it| it.limits.days_min.is_some())),
             (Feature::Comparisons, rollout.iter().any(|it| !it.limits.quality.is_empty())),
             (Feature::DegradedMode, max_staleness_micros.is_some()),
+            (Feature::ComputedFeatures, outputs.iter().flat_map(|it| it.expressions()).any(|it| it.expression.needs_v5())),
+            (Feature::ComputedFeatures, retrieval.iter().flat_map(|it| &it.filter).any(|it| it.expression.needs_v5())),
             (Feature::DeploymentOutputs, !outputs.is_empty() || retrieval.is_some()),
             (Feature::InputLag, max_input_lag_micros.is_some()),
             (Feature::LabelPolicies, labels.is_some()),

@@ -175,6 +175,7 @@ mod tests {
             stream: None,
             annotations: Default::default(),
             indexes: Vec::new(),
+            computed: Vec::new(),
         };
         InstalledView {
             id: VIEW,

@@ -31,6 +31,7 @@ pub fn weather() -> InstalledView {
         aggregates: vec![Aggregate::new("wind", Function::Mean, 3 * HOUR)],
         annotations: Default::default(),
         indexes: Vec::new(),
+        computed: Vec::new(),
     };
     InstalledView {
         id: ViewId::new(1),

@@ -82,6 +82,11 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         card.with("stream", view.stream.clone())
     };
     let card = with_indexes_and_grants(card, view);
+    let computed = view.computed.iter();
+    let computed: Vec<String> = computed
+        .map(|it| format!("{} = {}", it.name, it.expression))
+        .collect();
+    let card = if computed.is_empty() { card } else { card.with("computed", computed) };
     let card = match installed.fill {
         None => card,
         Some(fill) => {
@@ -158,9 +163,20 @@ fn describe_aggregate(aggregate: &Aggregate) -> String {
         Function::Quantile => format!("{:.1}% quantile", f64::from(aggregate.quantile_permille) / 10.0),
         Function::TopK => format!("{} most frequent values", aggregate.count),
         Function::LastN => format!("{} newest values", aggregate.count),
+        Function::FirstN => format!("{} oldest values", aggregate.count),
+        Function::LastNDistinct => format!("{} newest distinct values", aggregate.count),
         other => other.to_string(),
     };
+    if aggregate.last > 0 {
+        text += &format!(" of the last {} values", aggregate.last);
+    }
     text += &format!(" of {column} over {}", aggregate.length());
+    if aggregate.half_life_micros > 0 {
+        text += &format!(
+            " with a half-life of {}",
+            format_time_span(aggregate.half_life_micros)
+        );
+    }
     if aggregate.offset_micros > 0 {
         text += &format!(" ending {} earlier", format_time_span(aggregate.offset_micros));
     }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Deserializer};
 use super::document::empty_is_default;
 use super::event_roles::EventsDefinition;
 use super::schema::aliases;
+use super::service::TransformationDefinition;
 use super::vector_index::IndexDefinition;
 
 use crate::Kind;
@@ -165,7 +166,7 @@ impl ColumnDefinition {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(transform = aliases("count", &["k", "n"]))]
+#[schemars(transform = aliases("count", &["k", "n", "last"]))]
 struct AggregateDefinition {
     column: String,
     function: Function,
@@ -174,8 +175,9 @@ struct AggregateDefinition {
     #[serde(rename = "where", default, deserialize_with = "empty_is_default")]
     condition: String,
     quantile: Option<f64>,
-    #[serde(alias = "k", alias = "n")]
+    #[serde(alias = "k", alias = "n", alias = "last")]
     count: Option<u16>,
+    half_life: Option<TimeSpan>,
     step: Option<TimeSpan>,
     #[serde(default, deserialize_with = "empty_is_default")]
     name: String,
@@ -208,6 +210,7 @@ impl AggregateDefinition {
             offset_micros: self.offset.map_or(0, TimeSpan::micros),
             name: self.name,
             count: self.count.unwrap_or(0).into(),
+            half_life_micros: self.half_life.map_or(0, TimeSpan::micros),
             ..v1::Aggregate::from(plain)
         };
         // The round trip normalizes the condition, so that it compares equal to the stored one.
@@ -256,6 +259,9 @@ pub(super) struct ViewDefinition {
     event_key: Option<Names>,
     stream: Option<String>,
     columns: Vec<ColumnDefinition>,
+    /// In a derived view, the expressions of the columns and join keys that are computed.
+    #[serde(default, deserialize_with = "empty_is_default")]
+    computed: Vec<TransformationDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     aggregates: Vec<AggregateDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
@@ -285,6 +291,8 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
             .collect::<Result<_, _>>()?;
         let aggregates = view.aggregates.into_iter().map(AggregateDefinition::into_wire);
         let aggregates = aggregates.collect::<Result<_, _>>()?;
+        let computed = view.computed.into_iter().map(|it| it.into_wire("computed field"));
+        let computed = computed.collect::<Result<_, _>>()?;
         Ok(Self {
             name: view.name,
             description: view.description,
@@ -301,6 +309,7 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
                 .future_tolerance
                 .map_or(FUTURE_TOLERANCE_DEFAULT, TimeSpan::micros),
             aggregates,
+            computed,
         })
     }
 }
@@ -331,6 +340,7 @@ mod tests {
             offset_micros: 2_000_000,
             lifetime: false,
             count: 0,
+            half_life_micros: 0,
         };
         assert_eq!(view(text).unwrap().aggregates, [expected]);
         let count_of = |text| view(text).unwrap().aggregates[0].count;

@@ -60,9 +60,20 @@ pub(super) struct ServiceDefinition {
 
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-struct TransformationDefinition {
+pub(super) struct TransformationDefinition {
     name: String,
     expression: String,
+}
+
+impl TransformationDefinition {
+    /// `subject` says what it is, in an error.
+    pub(super) fn into_wire(self, subject: &str) -> Result<v1::Transformation, String> {
+        let Self { name, expression } = self;
+        match parse(&expression) {
+            Ok(_) => Ok(v1::Transformation { name, expression }),
+            Err(reason) => Err(format!("{subject} `{name}`: {reason}")),
+        }
+    }
 }
 
 impl TryFrom<ServiceDefinition> for v1::FeatureService {
@@ -88,11 +99,8 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
                 pii: each.pii,
             })
         };
-        let transformation = |TransformationDefinition { name, expression }| match parse(&expression) {
-            Ok(_) => Ok(v1::Transformation { name, expression }),
-            Err(reason) => Err(format!("transformation `{name}`: {reason}")),
-        };
-        let transformations = service.transformations.into_iter().map(transformation);
+        let transformations = service.transformations.into_iter();
+        let transformations = transformations.map(|it| it.into_wire("transformation"));
         Ok(Self {
             transformations: transformations.collect::<Result<_, _>>()?,
             name: service.name,

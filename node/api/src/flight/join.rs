@@ -70,7 +70,11 @@ pub(super) fn groups(plan: &ServicePlan) -> BTreeSet<GroupId> {
 
 /// Describes the columns that a service needs.
 pub(super) fn metadata(plan: &ServicePlan, rows: &TicketRows) -> Metadata {
-    let keys = plan.views.first().into_iter().flat_map(|read| &read.keys);
+    let keys = plan
+        .views
+        .first()
+        .into_iter()
+        .flat_map(|read| read.request_keys());
     let inputs = plan.typed_inputs().into_iter();
     Metadata {
         time_column: rows.time_column.clone(),

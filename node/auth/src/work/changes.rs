@@ -416,10 +416,12 @@ fn pii_joins(
             new.chain(control.entities.get(&view.entity))
         });
         for key in entities.map(|entity| &entity.join_keys).chain(stored).flatten() {
-            let sources = control
-                .lineage()
-                .pii_sources(Owner::View(spine), selection.key_name(&key.name));
-            joins.extend(sources.into_iter().map(|column| (selection.view.clone(), column)));
+            let name = selection.key_name(&key.name);
+            let computed = service.transformations.iter().find(|it| it.name == name);
+            for column in computed.map_or_else(|| [name].into(), |it| it.expression.features()) {
+                let sources = control.lineage().pii_sources(Owner::View(spine), column);
+                joins.extend(sources.into_iter().map(|column| (selection.view.clone(), column)));
+            }
         }
     }
     joins

@@ -33,6 +33,7 @@ use key_ranges::{KeyRanges, SAMPLES_PER_RANGE};
 
 use super::examples::ExampleSchema;
 use super::inputs::Build;
+use super::layout;
 use super::memory::{BuildMemory, COPIES, INDEX_BYTES, VALUE_BYTES, buffer_bytes};
 use super::shuffle::{self, Bucket, Shuffle};
 use super::slice::{Slice, address, row_of, slice_of};
@@ -318,7 +319,11 @@ impl Stage<'_> {
     fn key_types(&self, view: &ViewPlan) -> Result<Vec<DataType>, Failure> {
         let plan = &self.build.inputs.plan;
         let mut types = Vec::with_capacity(view.keys.len());
-        for key in &view.keys {
+        for (position, key) in view.keys.iter().enumerate() {
+            if view.computed_key(position).is_some() {
+                types.push(key.data_type);
+                continue;
+            }
             let is_feature = self.slices[0].values.keys().any(|earlier| {
                 let earlier = &plan.views[*earlier];
                 plan.names[earlier.first..earlier.first + earlier.sources.len()].contains(&key.name)
@@ -378,7 +383,7 @@ fn group(
     ))
 }
 
-/// The join keys of a view with their types: columns of the examples, or unmasked features of earlier stages.
+/// The join keys of a view with their types: columns of the examples, values computed from them, or unmasked features of earlier stages.
 fn key_columns(
     plan: &ServicePlan,
     view: &ViewPlan,
@@ -387,7 +392,11 @@ fn key_columns(
     features: &[Vec<ArrayRef>],
 ) -> Result<Keys, Failure> {
     let mut keys = Vec::with_capacity(view.keys.len());
-    for key in &view.keys {
+    for (position, key) in view.keys.iter().enumerate() {
+        if let Some(computed) = view.computed_key(position) {
+            keys.push((layout::key_column(computed, schema, examples)?, key.data_type));
+            continue;
+        }
         let views = plan.views.iter().zip(features);
         let mut named = views.flat_map(|(view, columns)| plan.names[view.first..].iter().zip(columns));
         keys.push(match named.find(|(name, _)| **name == key.name) {

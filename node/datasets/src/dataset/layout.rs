@@ -7,8 +7,9 @@ use arrow_schema::{Field, Schema, SchemaRef};
 use covey_features::arrays;
 use covey_files::{arrow_array, arrow_type};
 use covey_runtime::error::Failure;
-use covey_runtime::service_plan::ServicePlan;
+use covey_runtime::service_plan::{ComputedKey, ServicePlan};
 use covey_state::catalog::RequestFeature;
+use covey_state::catalog::transformation::Formula;
 use covey_state::jobs::dataset::{NegativeSampling, WEIGHT_COLUMN};
 use covey_state::{DataType, Timestamp, Value};
 
@@ -192,15 +193,38 @@ impl Layout {
             let input =
                 |position: &usize| arrays::values(&features[*position], self.plan.data_types[*position]);
             let inputs: Vec<Vec<Value>> = computed.positions.iter().map(input).collect::<Result<_, _>>()?;
-            let inputs: Vec<&[Value]> = inputs.iter().map(Vec::as_slice).collect();
-            let formula = &computed.formula;
-            let times = arrays::micros(joined.column(0));
-            let value = |(row, at): (usize, &i64)| formula.compute(&inputs, row, Timestamp::from_micros(*at));
-            let values: Vec<Value> = times.iter().enumerate().map(value).collect();
-            features.push(arrow_array(&formula.name, formula.data_type, &values)?);
+            features.push(computed_column(&computed.formula, &inputs, joined)?);
         }
         Ok(features)
     }
+}
+
+/// The values of a computed join key for some examples.
+pub(super) fn key_column(
+    key: &ComputedKey,
+    schema: &ExampleSchema,
+    examples: &RecordBatch,
+) -> Result<ArrayRef, Failure> {
+    let mut inputs = Vec::with_capacity(key.inputs.len());
+    for feature in &key.inputs {
+        let (position, found) = schema.find(&feature.name)?;
+        let column = request_column(feature, examples.column(position), found)?;
+        inputs.push(arrays::values(&column, feature.data_type)?);
+    }
+    computed_column(&key.formula, &inputs, examples)
+}
+
+/// A formula's value for each example, given the columns of its inputs.
+fn computed_column(
+    formula: &Formula,
+    inputs: &[Vec<Value>],
+    examples: &RecordBatch,
+) -> Result<ArrayRef, Failure> {
+    let inputs: Vec<&[Value]> = inputs.iter().map(Vec::as_slice).collect();
+    let times = arrays::micros(examples.column(0));
+    let value = |(row, at): (usize, &i64)| formula.compute(&inputs, row, Timestamp::from_micros(*at));
+    let values: Vec<Value> = times.iter().enumerate().map(value).collect();
+    Ok(arrow_array(&formula.name, formula.data_type, &values)?)
 }
 
 fn schema_of(columns: &[(String, DataType, Source)]) -> SchemaRef {

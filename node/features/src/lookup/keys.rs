@@ -1,33 +1,49 @@
 //! The join keys of a view in the columns of a table.
 
+use std::borrow::Cow;
 use std::hash::{Hash, Hasher};
+use std::ops::Range;
 
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
-use covey_runtime::service_plan::ViewPlan;
+use covey_runtime::service_plan::{ComputedKey, ViewPlan};
 use covey_state::Value;
 use covey_state::catalog::is_lookup_key;
 use covey_state::entity::EntityKey;
 
+use super::{ReadTimes, request_column};
 use crate::push::entity_key;
 
 /// The columns of a table with the join keys of a view.
 pub(super) struct KeyColumns<'a> {
     plan: &'a ViewPlan,
-    columns: Vec<&'a [Value]>,
+    columns: Vec<Cow<'a, [Value]>>,
 }
 
 /// The names and columns of the features that earlier stages have read.
 pub(super) type LookedUp<'a> = (&'a [String], &'a [Vec<Value>]);
 
-/// Finds the join key columns, or returns an error naming the missing one. A request cannot replace a looked-up key.
+/// The rows for which keys are computed, with the times of all rows.
+pub(super) type ComputedRows<'a> = (Range<usize>, &'a ReadTimes);
+
+/// Finds the join key columns, or returns an error naming the missing one. A request cannot replace a looked-up or computed key.
+/// A computed key is null outside of `computed`.
 pub(super) fn key_columns<'a>(
     plan: &'a ViewPlan,
     table: &'a TableRows,
     (names, features): LookedUp<'a>,
+    computed: Option<&ComputedRows<'_>>,
 ) -> Result<KeyColumns<'a>, Failure> {
     let mut columns = Vec::with_capacity(plan.keys.len());
-    for key in &plan.keys {
+    for (position, key) in plan.keys.iter().enumerate() {
+        if let Some(key) = plan.computed_key(position) {
+            let mut column = vec![Value::Null; table.len()];
+            if let Some(rows) = computed {
+                compute(key, table, rows, &mut column)?;
+            }
+            columns.push(Cow::Owned(column));
+            continue;
+        }
         let column = if plan.stage > 0 && is_lookup_key(&key.name) {
             let found = names.iter().zip(features).find(|(name, _)| **name == key.name);
             found.map(|(_, column)| column.as_slice())
@@ -43,9 +59,27 @@ pub(super) fn key_columns<'a>(
                 format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");
             Failure::invalid("entities", reason)
         })?;
-        columns.push(column);
+        columns.push(Cow::Borrowed(column));
     }
     Ok(KeyColumns { plan, columns })
+}
+
+fn compute(
+    key: &ComputedKey,
+    table: &TableRows,
+    (rows, times): &ComputedRows<'_>,
+    column: &mut [Value],
+) -> Result<(), Failure> {
+    let inputs = key
+        .inputs
+        .iter()
+        .map(|it| request_column(it, table, rows.clone()));
+    let inputs: Vec<Vec<Value>> = inputs.collect::<Result<_, _>>()?;
+    let inputs: Vec<&[Value]> = inputs.iter().map(Vec::as_slice).collect();
+    for row in rows.clone() {
+        column[row] = key.formula.compute(&inputs, row - rows.start, times.at(row));
+    }
+    Ok(())
 }
 
 impl KeyColumns<'_> {
@@ -77,7 +111,7 @@ impl KeyColumns<'_> {
 
 /// A row's join key values, borrowed from the table.
 pub(super) struct RowKey<'a> {
-    columns: &'a [&'a [Value]],
+    columns: &'a [Cow<'a, [Value]>],
     row: usize,
 }
 

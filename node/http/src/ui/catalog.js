@@ -146,10 +146,12 @@ export const vectorName = (view, feature) => `${view.split('.').at(-1)}__${featu
 export const featureOfInput = (input) => input.replace(/\[\d+\]$/, '');
 
 /** @param {any} aggregate */
-function functionName({ function: kind, quantile, count }) {
+function functionName({ function: kind, quantile, count, halfLifeMicros }) {
   const name = word(kind, 'AGGREGATE_FUNCTION_').replaceAll(' ', '_');
   const percentile = String(Math.round(quantile * 1000) / 10).replace('.', '_');
-  return { quantile: `p${percentile}`, top_k: `top${count}`, last_n: `last${count}` }[name] ?? name;
+  const list = { top_k: `top${count}`, last_n: `last${count}`, first_n: `first${count}`, last_n_distinct: `last${count}_distinct` }[name];
+  const parts = [name === 'quantile' ? `p${percentile}` : name, number(halfLifeMicros) && span(halfLifeMicros), count && `last${count}`];
+  return list ?? parts.filter(Boolean).join('_');
 }
 
 /** @param {any} aggregate */

@@ -65,6 +65,11 @@ export class Names {
     for (const name of stored) this.#add(name, decoded(name));
   }
 
+  /** Adds a computed column or key, whose name ends in a hash of its SQL. @param {string} stored */
+  #addComputed(stored) {
+    this.#add(stored, decoded(stored).replace(HASH, ''));
+  }
+
   /** Adds a view if it has events or a table. @param {any} view @param {any} entity */
   #addSource({ name: view, columns }, entity) {
     const origin = originOf(entity) ?? (entity?.events?.time && { kind: 'events', ...entity.events });
@@ -81,14 +86,19 @@ export class Names {
   }
 
   /** Adds a view if it has the windows of `events.by(KEYS)`. @param {any} view @param {any} entity */
-  #addGroup({ name: view, stream = '', description, aggregates }, entity) {
-    const keys = list(entity?.joinKeys).map(({ name }) => this.feature(name));
-    if (!this.#offered.has(stream) || description !== `Windows over ${local(stream)} by ${keys.join(', ')}`) return;
+  #addGroup({ name: view, stream = '', description, aggregates, computed }, entity) {
+    const formulas = list(computed).map(({ name }) => name);
+    const stored = list(entity?.joinKeys).map(({ name }) => name);
+    const described = stored.map((name) => (formulas.includes(name) ? name : this.feature(name)));
+    if (!this.#offered.has(stream) || description !== `Windows over ${local(stream)} by ${described.join(', ')}`) return;
+    for (const name of formulas) this.#addComputed(name);
+    const keys = stored.map((name) => this.feature(name));
     const columns = list(this.#offered.get(stream)).map(([, name]) => name);
-    for (const { name = '', condition } of list(aggregates)) {
-      // A hash tells a window from one with another filter, and from a column.
+    for (const { name = '', column, condition } of list(aggregates)) {
+      // A hash tells a window from one with another filter or expression, and from a column.
+      const isHashed = formulas.includes(column);
       const stem = decoded(name).replace(HASH, '');
-      this.#add(name, condition ? `${stem} where ${this.sql(condition)}` : columns.includes(stem) ? stem : decoded(name));
+      this.#add(name, condition ? `${stem} where ${this.sql(condition)}` : isHashed || columns.includes(stem) ? stem : decoded(name));
     }
     this.groups.set(view, `${stream} by ${keys.join(' and ')}`);
     for (const kind of ['view', 'entity']) this.owners.set(`${kind}/${view}`, `view/${stream}`);
@@ -107,6 +117,8 @@ export class Names {
     if ('label' in origin) this.trained.add(name);
     else if (origin.endpoint) this.owners.set(`service/${name}`, `deployment/${project}${origin.endpoint}`);
     else this.owners.set(`service/${name}`, `view/${project}${origin.source}`);
+    const keys = list(views).flatMap((it) => Object.values(it.keys ?? {}));
+    for (const { name: computed } of list(transformations)) if (keys.includes(computed)) this.#addComputed(computed);
     this.#addDecoded([...list(request), ...list(transformations)].map((it) => it.name));
     for (const selection of list(views)) this.#addSelection(selection);
   }

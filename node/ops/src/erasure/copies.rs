@@ -9,25 +9,25 @@ use covey_datasets::dataset::row_search::RowFilter;
 use covey_features::group::{FeatureValues, Search, TraceMatches, ValueScan, key_text, value_texts};
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::GroupWalk;
+use covey_state::GroupId;
 use covey_state::access::ObjectKind;
 use covey_state::access::project::project_of;
+use covey_state::catalog::computed::Origin;
 use covey_state::catalog::revision::ServiceRevision;
-use covey_state::catalog::stream::{Field, derived};
+use covey_state::catalog::stream::derived;
+use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::kinds::WindowValue;
+use covey_state::rows::derivation::EventRow;
 use covey_state::serving::receipt::key_digest;
-use covey_state::{GroupId, Value};
 use futures::future::try_join_all;
 
 use super::records::{find, unexpected_response};
 use super::{Report, Run, streams};
 
-/// Values by the field of a stream.
-type FieldValues = Vec<(Field, BTreeSet<String>)>;
-
-/// Rows of a stream, each with its event's ID.
-type EventRows = [(EntityKey, Vec<Value>)];
+/// Values by the field of a stream, or by the formula that computes them from its rows.
+type FieldValues = Vec<(Origin, BTreeSet<String>)>;
 
 /// The erased values that the features of each service may have, in any of its revisions.
 #[derive(Default)]
@@ -56,9 +56,13 @@ impl Copies {
                 let copying = copying_features(run, stream, definitions);
                 features.extend(copying.into_iter().map(|(name, field)| (service, name, field)));
             }
-            let fields = features.iter().map(|(_, _, field)| *field);
+            let fields = features.iter().map(|(_, _, field)| field);
             let whole = events.map(|it| it.whole.clone()).unwrap_or_default();
-            let values = erased_values(run, stream, whole, values_of(run, stream, rows, fields)).await?;
+            // The index has no computed values, and the search for the others must not lose it.
+            let candidates = values_of(run, stream, rows, fields).into_iter();
+            let (computed, stored) = candidates.partition(|(field, _)| field.is_computed());
+            let mut values = erased_values(run, stream, whole.clone(), stored).await?;
+            values.extend(erased_values(run, stream, whole, computed).await?);
             for (service, name, field) in features {
                 if let Some((_, texts)) = values.iter().find(|(it, _)| *it == field) {
                     let known = all.by_service.entry(service.clone()).or_default();
@@ -141,16 +145,17 @@ fn filters(features: &FeatureValues) -> Vec<RowFilter> {
 }
 
 /// The digests of the entities under which the stream's views have the events.
-fn holders_of(run: &Run<'_>, stream: &InstalledView, rows: &EventRows) -> BTreeSet<u64> {
+fn holders_of(run: &Run<'_>, stream: &InstalledView, rows: &[EventRow]) -> BTreeSet<u64> {
     let mut digests = BTreeSet::new();
     for view in derived(run.catalog.views.values(), &stream.definition.name) {
-        let names: Vec<String> = view.join_keys.iter().map(|key| key.name.clone()).collect();
-        let Some(fields) = stream.key_fields(&names) else {
+        let fields = view.join_keys.iter().map(|key| stream.origin_of(view, &key.name));
+        let Some(fields) = fields.collect::<Option<Vec<Origin>>>() else {
             continue;
         };
-        for (id, values) in rows {
-            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            let key: Option<Vec<String>> = fields.iter().map(|it| key_text(it.value(&id, values))).collect();
+        for row in rows {
+            let id = row.id_values();
+            let text = |field: &Origin| key_text(&field.value(&id, &row.values, row.event_time));
+            let key: Option<Vec<String>> = fields.iter().map(text).collect();
             digests.extend(key.map(|key| key_digest(&view.definition.entity, &key)));
         }
     }
@@ -162,7 +167,7 @@ fn copying_features(
     run: &Run<'_>,
     stream: &InstalledView,
     definitions: &ServiceRevision,
-) -> Vec<(String, Field)> {
+) -> Vec<(String, Origin)> {
     let mut found = Vec::new();
     for selection in &definitions.service.views {
         let Some(view) = definitions.views.get(&selection.view) else {
@@ -178,7 +183,7 @@ fn copying_features(
         let inputs = transformation.expression.features();
         let read = found.iter().filter(|(name, _)| inputs.contains(name.as_str()));
         let computed: Vec<_> = read
-            .map(|(_, field)| (transformation.name.clone(), *field))
+            .map(|(_, field)| (transformation.name.clone(), field.clone()))
             .collect();
         found.extend(computed);
     }
@@ -190,50 +195,62 @@ fn selected_copies(
     stream: &InstalledView,
     view: &InstalledView,
     selection: &ViewSelection,
-) -> Vec<(String, Field)> {
+) -> Vec<(String, Origin)> {
     let definition = &view.definition;
     let mut found = Vec::new();
     for column in &definition.columns {
-        let Some((field, _)) = stream.source_of(definition, column) else {
+        let Some(field) = stream.origin_of(view, &column.name) else {
             continue;
         };
         let mut names = vec![column.name.clone()];
         for window in &definition.aggregates {
-            if window.column == column.name && window.function.window_value() == WindowValue::Copy {
+            if window.column == column.name && repeats_values(window) {
                 names.push(window.name());
             }
         }
         if !selection.features.is_empty() {
             names.retain(|name| selection.features.contains(name));
         }
-        found.extend(names.iter().map(|name| (selection.name_of(name), field)));
+        found.extend(names.iter().map(|name| (selection.name_of(name), field.clone())));
     }
     found
 }
 
+/// A sum or a mean of the last value alone is that value.
+fn repeats_values(window: &Aggregate) -> bool {
+    let is_one_value = window.last == 1 && matches!(window.function, Function::Sum | Function::Mean);
+    is_one_value || window.function.window_value() == WindowValue::Copy
+}
+
 /// The values that the erased events have in these fields. Of the events that have expired, only the entities' join keys are known.
-fn values_of(
+fn values_of<'a>(
     run: &Run<'_>,
     stream: &InstalledView,
-    rows: &EventRows,
-    fields: impl Iterator<Item = Field>,
+    rows: &[EventRow],
+    fields: impl Iterator<Item = &'a Origin>,
 ) -> FieldValues {
     let expires = stream.retained_since(run.ctx.clock.now()).is_some();
     let scans = if expires { streams::scans(run, stream) } else { Vec::new() };
     let mut all = FieldValues::new();
     for field in fields {
-        if all.iter().any(|(known, _)| *known == field) {
+        if all.iter().any(|(known, _)| known == field) {
             continue;
         }
         let mut texts = BTreeSet::new();
-        for scan in scans.iter().filter(|it| it.fields == [field]) {
+        for scan in scans
+            .iter()
+            .filter(|it| !field.is_computed() && it.fields == field.fields())
+        {
             texts.extend(scan.keys.keys().flatten().cloned());
         }
-        for (id, values) in rows {
-            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            texts.extend(value_texts(field.value(&id, values)));
+        for row in rows {
+            texts.extend(value_texts(&field.value(
+                &row.id_values(),
+                &row.values,
+                row.event_time,
+            )));
         }
-        all.push((field, texts));
+        all.push((field.clone(), texts));
     }
     all.retain(|(_, texts)| !texts.is_empty());
     all

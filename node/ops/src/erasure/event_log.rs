@@ -15,8 +15,9 @@ use covey_state::governance::erasure::PredictionLogPosition;
 use covey_state::jobs::dataset::Spine;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionSpec;
+use covey_state::rows::derivation::EventRow;
 use covey_state::serving::receipt::key_digest;
-use covey_state::{GroupId, Timestamp, Value};
+use covey_state::{GroupId, Timestamp};
 
 use super::datasets::{self, DatasetFindings};
 use super::predictions::Predictions;
@@ -42,8 +43,8 @@ pub(super) struct ErasedEvents {
     pub(super) stream: String,
     /// The IDs of those that are erased as a whole.
     pub(super) whole: BTreeSet<EntityKey>,
-    /// The rows that refer to the entities, each with its event's ID.
-    pub(super) rows: Vec<(EntityKey, Vec<Value>)>,
+    /// The rows that refer to the entities.
+    pub(super) rows: Vec<EventRow>,
     /// The names of its join keys.
     names: Vec<String>,
     /// By the digest of the stream and the ID.
@@ -75,7 +76,11 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
             let is_current = scan.finds_current();
             for (id, row) in streams::scan_stream(run, stream, scan).await? {
                 found.add(stream, &id, Some(row.event_time), is_current);
-                found.rows.push((id, row.values));
+                found.rows.push(EventRow {
+                    id,
+                    event_time: row.event_time,
+                    values: row.values,
+                });
             }
         }
         all.push(found);

@@ -150,7 +150,7 @@ fn erased_events(
     let Some(events) = run.events.iter().find(|it| it.stream == spine.definition.name) else {
         return Some(None);
     };
-    let are_whole = events.rows.iter().all(|(id, _)| events.whole.contains(id));
+    let are_whole = events.rows.iter().all(|row| events.whole.contains(&row.id));
     (are_whole && events.whole.len() <= EXAMPLES_MAX).then(|| Some(events.filter()))
 }
 

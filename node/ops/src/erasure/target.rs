@@ -128,6 +128,19 @@ impl Target {
         Ok(target)
     }
 
+    /// Rejects join keys that a view computes. Its stream has no such column, and would derive the erased rows again.
+    pub(super) fn check_stored_keys(&self) -> Result<(), Failure> {
+        let Some((view, _)) = self.views.iter().find(|(view, _)| view.has_computed_key()) else {
+            return Ok(());
+        };
+        let name = local_name(&view.definition.name);
+        let reason = format!(
+            "view `{name}` computes the join keys {}; erase by a column or the ID of its stream's events",
+            quoted(&self.names)
+        );
+        Err(Failure::invalid("entities", reason))
+    }
+
     /// Whether the request names one entity, so that a column's name alone does not attribute it.
     pub(super) fn is_exclusive(&self) -> bool {
         self.qualifier.as_deref().is_some_and(|it| it != qualifier::ALL)

@@ -15,7 +15,10 @@ impl ServicePlan {
         let mut found: Vec<Fingerprint> = Vec::with_capacity(self.names.len());
         let type_of = |position: usize| self.data_types[position].to_string();
         for read in &self.views {
-            let key = |name: &String| self.identify(name, &found);
+            let key = |name: &String| match self.service.transformations.iter().find(|it| it.name == *name) {
+                Some(it) => format!("={}", Fingerprint::of(&(&it.expression, it.is_rounded))),
+                None => self.identify(name, &found),
+            };
             let keys: Vec<String> = read.keys.iter().map(|it| key(&it.name)).collect();
             let view = &*read.view;
             let declared = &read.view.definition;

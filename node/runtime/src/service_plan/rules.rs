@@ -24,6 +24,7 @@ impl ServicePlan {
 
     /// This plan with the named features of `rules`, and those that they are computed from.
     pub(super) fn with_rules(self, rules: &Self, names: &BTreeSet<String>) -> Result<Self, Failure> {
+        let names = &self.with_computed_keys(rules, names);
         let added = self.missing_features(rules, names);
         let stored = self.stored_count();
         let rename = |name: &str| added.get(name).map_or(name, String::as_str).to_owned();
@@ -67,6 +68,19 @@ impl ServicePlan {
         plan.unavailable
             .extend(unavailable.map(|(name, reason)| (rename(name), reason.clone())));
         Ok(plan)
+    }
+
+    /// These names, and those of the transformations that supply join keys to the views that they need.
+    fn with_computed_keys(&self, rules: &Self, names: &BTreeSet<String>) -> BTreeSet<String> {
+        let added = self.missing_features(rules, names);
+        let mut all = names.clone();
+        for read in &rules.views {
+            let mut features = rules.names[read.first..][..read.sources.len()].iter();
+            if features.any(|it| added.contains_key(it.as_str())) {
+                all.extend(read.computed_keys.iter().map(|it| it.formula.name.clone()));
+            }
+        }
+        all
     }
 
     /// The features of `rules` that these names need, unless this plan has them with the same name and definition.
@@ -119,6 +133,7 @@ impl ServicePlan {
             view: Arc::clone(&read.view),
             stage: self.stage_after(&keys)?,
             keys,
+            computed_keys: read.computed_keys.clone(),
             sources: sources.into(),
             first,
         });

@@ -16,7 +16,14 @@ impl ViewPlan {
     /// The join keys that the caller supplies.
     pub fn request_keys(&self) -> impl Iterator<Item = &JoinKey> {
         let is_requested = |key: &&JoinKey| self.stage == 0 || !is_lookup_key(&key.name);
-        self.keys.iter().filter(is_requested)
+        let keys = self.keys.iter().enumerate();
+        let supplied = keys.filter(|(position, _)| self.computed_key(*position).is_none());
+        supplied.map(|(_, key)| key).filter(is_requested)
+    }
+
+    /// The request columns that select its entity: its join keys, and the inputs of the computed ones.
+    pub fn selectors(&self) -> impl Iterator<Item = &String> {
+        self.request_keys().map(|key| &key.name).chain(self.key_inputs())
     }
 
     /// The join keys that features of earlier stages supply.
@@ -46,7 +53,7 @@ impl ServicePlan {
         let Spine::View { timestamp, .. } = spine else {
             return Vec::new();
         };
-        let keys = self.request_keys().map(|key| &key.name);
+        let keys = self.views.iter().flat_map(ViewPlan::selectors);
         timestamp.iter().chain(keys).cloned().collect()
     }
 
@@ -71,13 +78,17 @@ impl ServicePlan {
         Ok(stage)
     }
 
-    /// Adds the features that supply the join keys of the model's inputs, and of the features that are already in `read`.
+    /// Adds the features that supply or determine the join keys of the model's inputs, and of the features that are already in `read`.
     pub(super) fn add_lookup_keys<'a>(&'a self, model: &[SignatureField], read: &mut BTreeSet<&'a String>) {
-        for view in self.views.iter().rev().filter(|view| view.stage > 0) {
+        for view in self.views.iter().rev() {
+            if view.stage == 0 && view.computed_keys.is_empty() {
+                continue;
+            }
             let is_read =
                 |name: &String| read.contains(name) || model.iter().any(|field| field.feature() == name);
             if self.names[view.first..][..view.sources.len()].iter().any(is_read) {
                 read.extend(view.lookup_keys().map(|key| &key.name));
+                read.extend(view.key_inputs());
             }
         }
     }

@@ -5,12 +5,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use covey_state::Timestamp;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::row::{Row, RowVersion};
+use covey_state::rows::derivation::EventRow;
 use covey_state::rows::event::{Event, EventVersion};
-use covey_state::{Timestamp, Value};
 
 use crate::{Error, Projection, StreamEvent};
 
@@ -35,8 +36,8 @@ pub struct Found {
     departures: Departures,
     /// Each event as it was when it was decided, unless the stream has lost versions of it.
     decided: BTreeMap<EntityKey, Decided>,
-    /// All rows of these events, each with its ID.
-    rows: Vec<(EntityKey, Vec<Value>)>,
+    /// All rows of these events.
+    rows: Vec<EventRow>,
 }
 
 /// An event's record in the stream.
@@ -111,7 +112,11 @@ impl Found {
         if is_current {
             self.whole.insert(id.clone());
         }
-        self.rows.push((id, row.values));
+        self.rows.push(EventRow {
+            id,
+            event_time: row.event_time,
+            values: row.values,
+        });
     }
 
     /// The IDs of all events.
@@ -163,7 +168,7 @@ impl Found {
     pub fn postpone(&mut self, ids: &BTreeSet<EntityKey>) {
         self.whole.retain(|id| !ids.contains(id));
         self.versions.retain(|id, _| !ids.contains(id));
-        self.rows.retain(|(id, _)| !ids.contains(id));
+        self.rows.retain(|row| !ids.contains(&row.id));
     }
 
     pub(super) fn last_write(&self, id: &EntityKey) -> Option<u64> {
@@ -185,7 +190,11 @@ impl Found {
 
     /// Notes the entities that may have an event now.
     pub fn add_rows(&mut self, event: &StreamEvent) {
-        let rows = event.rows().map(|values| (event.id.clone(), values.clone()));
+        let rows = event.rows().map(|(event_time, values)| EventRow {
+            id: event.id.clone(),
+            event_time,
+            values: values.clone(),
+        });
         self.rows.extend(rows);
     }
 
@@ -200,9 +209,9 @@ impl Found {
     pub fn events_in(&self, stream: &InstalledView, view: &InstalledView) -> Result<Events, Error> {
         let projection = Projection::new(stream, view)?;
         let mut events = Events::new();
-        for (id, values) in &self.rows {
-            let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            let entity = projection.entity(&id, values);
+        for row in &self.rows {
+            let id = row.id_values();
+            let entity = projection.entity(&id, &row.values, row.event_time);
             events.extend(entity.map(|entity| (entity, projection.event(&id))));
         }
         Ok(events)

@@ -73,9 +73,9 @@ pub(super) async fn perform(groups: &dyn Groups, effect: Effect) -> Option<Input
 async fn derive_page(groups: &dyn Groups, stream: ViewId, page: Page) -> Result<LogTime, Error> {
     let mut ids = BTreeSet::new();
     let mut dropped = Vec::new();
-    for entry in page.into_values() {
-        ids.extend(entry.events);
-        dropped.extend(entry.dropped);
+    for mut entry in page.into_values() {
+        ids.extend(entry.events.drain(..));
+        dropped.extend(entry.into_dropped());
     }
     // The group ignores an acknowledgment from a catalog that lacks a view.
     groups.sync_catalog().await?;

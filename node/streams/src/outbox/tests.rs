@@ -156,6 +156,7 @@ fn entry() -> OutboxEntry {
         at: Timestamp::MIN,
         events: Vec::new(),
         dropped: Vec::new(),
+        dropped_times: Vec::new(),
         claimed: None,
     }
 }

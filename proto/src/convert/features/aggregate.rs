@@ -25,6 +25,12 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             Ok(v1::AggregateFunction::First) => Function::First,
             Ok(v1::AggregateFunction::TimeSinceLast) => Function::TimeSinceLast,
             Ok(v1::AggregateFunction::TimeSinceFirst) => Function::TimeSinceFirst,
+            Ok(v1::AggregateFunction::FirstN) => Function::FirstN,
+            Ok(v1::AggregateFunction::LastNDistinct) => Function::LastNDistinct,
+            Ok(v1::AggregateFunction::TopShare) => Function::TopShare,
+            Ok(v1::AggregateFunction::DecayedSum) => Function::DecayedSum,
+            Ok(v1::AggregateFunction::DecayedMean) => Function::DecayedMean,
+            Ok(v1::AggregateFunction::Trend) => Function::Trend,
             Ok(v1::AggregateFunction::Unspecified) => {
                 return Err(InvalidField::new("function", "no function is given"));
             }
@@ -42,6 +48,10 @@ impl TryFrom<v1::Aggregate> for Aggregate {
                 return Err(InvalidField::new("window_micros", reason));
             }
         };
+        let count = u16::try_from(aggregate.count)
+            .map_err(|_| InvalidField::new("count", format!("`{}` is too large", aggregate.count)))?;
+        // One field holds both, because an earlier release would ignore another one and aggregate all values.
+        let (count, last) = if function.yields_list() { (count, 0) } else { (0, count) };
         Ok(Self {
             column: aggregate.column,
             function,
@@ -52,8 +62,9 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             cleared_in: None,
             step_micros: (aggregate.step_micros != 0).then_some(aggregate.step_micros),
             title: (!aggregate.name.is_empty()).then_some(aggregate.name),
-            count: u16::try_from(aggregate.count)
-                .map_err(|_| InvalidField::new("count", format!("`{}` is too large", aggregate.count)))?,
+            count,
+            last,
+            half_life_micros: aggregate.half_life_micros,
         })
     }
 }
@@ -89,6 +100,12 @@ impl From<Aggregate> for v1::Aggregate {
             Function::First => v1::AggregateFunction::First,
             Function::TimeSinceLast => v1::AggregateFunction::TimeSinceLast,
             Function::TimeSinceFirst => v1::AggregateFunction::TimeSinceFirst,
+            Function::FirstN => v1::AggregateFunction::FirstN,
+            Function::LastNDistinct => v1::AggregateFunction::LastNDistinct,
+            Function::TopShare => v1::AggregateFunction::TopShare,
+            Function::DecayedSum => v1::AggregateFunction::DecayedSum,
+            Function::DecayedMean => v1::AggregateFunction::DecayedMean,
+            Function::Trend => v1::AggregateFunction::Trend,
         };
         let lifetime = aggregate.is_lifetime();
         Self {
@@ -101,7 +118,8 @@ impl From<Aggregate> for v1::Aggregate {
             quantile: f64::from(aggregate.quantile_permille) / 1_000.0,
             step_micros: aggregate.step_micros.unwrap_or(0),
             name: aggregate.title.unwrap_or_default(),
-            count: aggregate.count.into(),
+            count: aggregate.count.max(aggregate.last).into(),
+            half_life_micros: aggregate.half_life_micros,
         }
     }
 }

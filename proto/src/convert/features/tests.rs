@@ -62,6 +62,7 @@ fn view() -> FeatureView {
         ],
         annotations: annotations(),
         indexes: Vec::new(),
+        computed: Vec::new(),
     }
 }
 

@@ -183,8 +183,9 @@ def _service_types(catalog: features.Catalog, name: str) -> dict[str, pa.DataTyp
         keys = _key_types(catalog, {entities[selection.view]} if selection.view in entities else set())
         # A service may rename a view's join keys in requests.
         types |= {selection.keys.get(name, name): kind for name, kind in keys.items()}
-    # A key that is named like a feature is looked up in an earlier view, so callers do not supply it.
-    types = {name: kind for name, kind in types.items() if "__" not in name}
+    # A key that is named like a feature is looked up or computed, so callers do not supply it.
+    computed = {it.name for it in service.transformations}
+    types = {name: kind for name, kind in types.items() if "__" not in name and name not in computed}
     return types | {feature.name: arrow_type(feature) for feature in service.request}
 
 

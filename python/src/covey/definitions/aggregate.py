@@ -29,6 +29,12 @@ Function: TypeAlias = Literal[
     "first",
     "time_since_last",
     "time_since_first",
+    "first_n",
+    "last_n_distinct",
+    "top_share",
+    "decayed_sum",
+    "decayed_mean",
+    "trend",
 ]
 
 # The column of a count of rows.
@@ -37,7 +43,12 @@ ALL_ROWS = "*"
 _STEPS_PER_WINDOW = 12
 _LIST_MAX = 100
 # The functions that need a further argument, with its field and an example.
-_REQUIRED = {"top_k": ("count", "k=3"), "last_n": ("count", "n=5"), "quantile": ("quantile", "quantile=0.95")}
+_REQUIRED = {
+    "top_k": ("count", "k=3"),
+    "quantile": ("quantile", "quantile=0.95"),
+    **dict.fromkeys(("last_n", "first_n", "last_n_distinct", "trend"), ("count", "n=5")),
+    **dict.fromkeys(("decayed_sum", "decayed_mean"), ("half_life", "half_life='1d'")),
+}
 
 
 @dataclass(frozen=True)
@@ -46,8 +57,9 @@ class Aggregate(Normalized):
 
     `Aggregate("*", "count", "1h")` counts rows, as `count_1h`. `where` filters rows, as in
     `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such as `0.95`. `count`, or `k`
-    or `n`, is the number of values that `top_k` and `last_n` return. `window` is a duration or `"lifetime"`,
-    and ends `offset` before the read time. Its start is rounded to `step`, by default one that divides both.
+    or `n`, is the length of a list, and limits other functions to that many of the latest values. `window`
+    is a duration or `"lifetime"`, and ends `offset` before the read time. Its start is rounded to `step`, by
+    default one that divides both. `half_life` is that of `decayed_sum` and `decayed_mean`.
     """
 
     column: ColumnName
@@ -60,6 +72,7 @@ class Aggregate(Normalized):
     count: int = 0
     offset: Duration | None = None
     _: KW_ONLY
+    half_life: Duration | None = None
     n: InitVar[int | None] = None
     k: InitVar[int | None] = None
 
@@ -94,6 +107,7 @@ class Aggregate(Normalized):
             step_micros=duration_micros("step", self.step or "0s") or _fitting_step(window, offset),
             name=self.name,
             count=self.count,
+            half_life_micros=duration_micros("half_life", self.half_life or "0s"),
         )
 
     def correction(self, reason: str) -> str | None:
@@ -118,15 +132,22 @@ def feature_name(aggregate: features_pb2.Aggregate) -> str:
     function = (
         features_pb2.AggregateFunction.Name(aggregate.function).removeprefix("AGGREGATE_FUNCTION_").lower()
     )
-    short = {
-        "quantile": f"p{aggregate.quantile * 100:g}".replace(".", "_"),
-        "top_k": f"top{aggregate.count}",
-        "last_n": f"last{aggregate.count}",
+    count = aggregate.count
+    lists = {
+        "top_k": f"top{count}",
+        "last_n": f"last{count}",
+        "first_n": f"first{count}",
+        "last_n_distinct": f"last{count}_distinct",
     }
+    short = f"p{aggregate.quantile * 100:g}".replace(".", "_") if function == "quantile" else function
+    if aggregate.half_life_micros:
+        short += f"_{format_duration(aggregate.half_life_micros)}"
+    if count:
+        short += f"_last{count}"
     column = "" if aggregate.column == ALL_ROWS else f"{aggregate.column}_"
     window = "lifetime" if aggregate.lifetime else format_duration(aggregate.window_micros)
     offset = f"_offset_{format_duration(aggregate.offset_micros)}" if aggregate.offset_micros else ""
-    return f"{column}{short.get(function, function)}_{window}{offset}"
+    return f"{column}{lists.get(function, short)}_{window}{offset}"
 
 
 def _fitting_step(window: int | None, offset: int) -> int:

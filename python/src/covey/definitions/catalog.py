@@ -153,6 +153,8 @@ class FeatureView(Normalized):
     # A push or source with this name writes to every view that declares it. A view that names itself stores
     # the stream, and the others are derived from it.
     stream: ViewName | None = None
+    # In a derived view, the SQL expression of each column or join key that is computed from other columns.
+    computed: Mapping[str, str] = field(default_factory=dict)
     owner: str = ""
     tags: Sequence[str] = ()
 
@@ -176,6 +178,10 @@ class FeatureView(Normalized):
             indexes=[index.wire() for index in self.indexes],
             event_key=event_key,
             stream=self.stream,
+            computed=[
+                features_pb2.Transformation(name=name, expression=expression)
+                for name, expression in self.computed.items()
+            ],
             owner=self.owner,
             tags=self.tags,
         )

@@ -68,6 +68,8 @@ def forecast_set(
 ) -> TrainingData:
     """See `Group.training_set`."""
     events, horizons = group.events, plain(grid["horizons"])
+    if group.computed_keys:
+        raise InvalidError(f"`{group}` cannot be forecast", "group by columns, which identify each series")
     if group.code != events.by(*group.keys).code:
         raise InvalidError(f"`{group}` cannot be forecast", "use a group without `where` and `join`")
     for unknown in grid.keys() - {it.name for it in fields(Grid)}:
@@ -76,6 +78,8 @@ def forecast_set(
     if not numbers or duration_micros("period", grid["period"]) <= 0:
         raise InvalidError(f"`horizons` is {horizons} and `period` {grid['period']}", "pass positive values")
     grid = {**grid, "horizons": numbers}
+    if group[label].computed:
+        raise InvalidError(f"label: `{label}` is not a column", "store it as one")
     target = Target(events, group[label].column, Grid(**grid), tuple(group.keys))
     default = object_name(f"{group.view}_{label}")
     compiled = compile_features(target, features, default if name is None else checked_name(name))

@@ -15,8 +15,9 @@ from ..errors import ArgumentTypeError, InvalidError, NotFoundError, warn
 from ..values.durations import duration_micros
 from ..wire import features_pb2 as wire
 from .columns import Field, Lookup, Neighbors
+from .computed import Computed, computed_name
 from .declaring import Catalog, extend
-from .expression import Constant, Expression, Operation, Variable, horizon, prediction, reasons
+from .expression import Constant, Expression, Operation, Variable, horizon, prediction, reasons, walk
 from .grouping import Group, Lag, Window
 from .names import object_name, quoted, stored_name
 
@@ -127,17 +128,21 @@ class Compiler:
                 return self._select(node.table.name, node.table.keys, node, stored_name(node.column))
             case Window():
                 self._check_window(node)
-                view = self.derive(node.group, node.columns)
+                view = self.derive(node.group, node.columns, node.computed)
                 extend(view, wire.FeatureView(aggregates=[node.aggregate.wire()]))
                 return self._select(view.name, node.group.keys, node, node.aggregate.name)
         raise InvalidError(f"`{argument}` cannot be `{node}`", "pass a column or a window, without operators")
 
-    def derive(self, group: Group, columns: Iterable[str]) -> wire.FeatureView:
+    def derive(
+        self, group: Group, columns: Iterable[str], computed: Iterable[Computed] = ()
+    ) -> wire.FeatureView:
         """The view of a group, with at least these columns."""
         events, name = group.events, group.view
         stream = self._stored_view(events.name)
         if name not in self._views:
-            self._entities[name] = events.entity(name, list(group.keys))
+            self._entities[name] = events.entity(name, [it for it in group.keys if it in events.columns])
+            for key in group.computed_keys:
+                self._entities[name].join_keys.add(name=key.name, data_type=f"DATA_TYPE_{key.type.upper()}")
             self._entities[name].namespace = self._catalog.entities[stream.entity].namespace
             self._views[name] = wire.FeatureView(
                 name=name,
@@ -148,12 +153,17 @@ class Compiler:
                 ttl_micros=stream.ttl_micros,
                 retention_micros=stream.retention_micros,
                 future_tolerance_micros=stream.future_tolerance_micros,
+                computed=[wire.Transformation(name=it.name, expression=it.sql) for it in group.computed_keys],
             )
         personal = {it.name for it in stream.columns if it.pii}
-        for each in (events.id, *columns):
+        for each in (it for it in (events.id, *columns) if it not in group.keys):
             stored = stored_name(each)
             column = Column(stored, events.columns[each], nullable=each != events.id, pii=stored in personal)
             extend(self._views[name], wire.FeatureView(columns=[column.wire()]))
+        for it in computed:
+            added = wire.FeatureView(columns=[Column(it.name, it.type, nullable=True).wire()])
+            added.computed.add(name=it.name, expression=it.sql)
+            extend(self._views[name], added)
         return self._views[name]
 
     def index(self, search: Neighbors) -> None:
@@ -196,14 +206,29 @@ class Compiler:
         return self._catalog.views[name]
 
     def _select(self, view: str, keys: Iterable[str], node: Expression, feature: str) -> str:
-        values = [
-            self._supplied(it) if isinstance(it, (Field, Variable)) else self.reference("on", it)
-            for it in node.operands
-        ]
-        renamed = {key: it for key, it in zip(map(stored_name, keys), values, strict=True) if key != it}
+        values = [self._key(it) for it in node.operands]
+        computed = {it.name for it in node.group.computed_keys} if isinstance(node, Window) else set()
+        names = (it if it in computed else stored_name(it) for it in keys)
+        renamed = {key: it for key, it in zip(names, values, strict=True) if key != it}
         role = object_name(f"on_{'_and_'.join(values)}") if renamed else ""
         self._selected.setdefault((role, view), (renamed, {}))[1][feature] = None
         return _feature(role, view, feature)
+
+    def _key(self, node: Expression) -> str:
+        """The name of the column, feature or transformation that supplies a key."""
+        if isinstance(node, (Field, Variable)):
+            return self._supplied(node)
+        if not isinstance(node, (Operation, Constant)):
+            return self.reference("on", node)
+        for read in (it for it in walk(node) if isinstance(it, (Lookup, Window, Lag))):
+            reason = f"`on` cannot be `{node}`, because it computes a key from `{read}`"
+            raise InvalidError(
+                reason, "pass a joined column without operators, or use the event's own columns"
+            )
+        sql = self.sql(node)
+        name = computed_name(node, sql)
+        self._transformations[name] = sql
+        return name
 
     def _supplied(self, node: Field | Variable) -> str:
         """The name of a request's column, if its value is known when a prediction is made."""

@@ -68,7 +68,8 @@ def training_set(
 def _keys(events: Events, features: list[Expression]) -> tuple[str, ...]:
     """The columns by which the features look up windows and tables."""
     reads = [it for feature in features for it in walk(feature) if isinstance(it, (Window, Lookup))]
-    keys = {it.column for read in reads for it in read.operands if isinstance(it, Field)}
+    parts = (it for read in reads for operand in read.operands for it in walk(operand))
+    keys = {it.column for it in parts if isinstance(it, Field)} - {events.time}
     if not keys:
         next_step = f"add a window or a joined column, such as {events.name}.by(KEY).count('30d')"
         raise InvalidError("no feature has a key to look up at the times of `at`", next_step)

@@ -43,6 +43,7 @@ class Catalog:
         self.views = {it.definition.name: it.definition for it in reply.views}
         self.installing = {it.definition.name for it in reply.views if not it.active}
         self.services = {it.name: it for it in reply.services}
+        self.cluster_version: int = reply.cluster_version
 
 
 def annotation(**fields: object) -> str:
@@ -100,6 +101,8 @@ def extend(view: features.FeatureView, added: features.FeatureView) -> None:
             view.columns.append(column)
         elif column.pii:
             columns[column.name].pii = True
+    computed = {it.name for it in view.computed}
+    view.computed.extend(it for it in added.computed if it.name not in computed)
     aggregates = {it.name: it for it in view.aggregates}
     view.aggregates.extend(it for it in added.aggregates if it.name not in aggregates)
     indexes = {it.column: it.similarity for it in view.indexes}
@@ -141,6 +144,19 @@ def _after_backfills(client: Client, views: Sequence[features.FeatureView]) -> C
     return catalog
 
 
+def _marked_copies(catalog: Catalog, views: Sequence[features.FeatureView]) -> list[features.FeatureView]:
+    """The PII marks that the streams among these views pass on to the views that are derived from them."""
+    marks = {it.name: {column.name for column in it.columns if column.pii} for it in views}
+    copies = []
+    for derived in (it for it in catalog.views.values() if it.stream in marks and it.name not in marks):
+        copy = features.FeatureView(name=derived.name, entity=derived.entity, stream=derived.stream)
+        for column in derived.columns:
+            if column.name in marks[derived.stream]:
+                copy.columns.add(name=column.name, pii=True)
+        copies.append(copy)
+    return copies
+
+
 def _changes(
     catalog: Catalog,
     entities: Sequence[features.Entity],
@@ -157,7 +173,7 @@ def _changes(
             merged.ClearField("events")
         if merged != catalog.entities.get(entity.name):
             changes.append(wire.Definition(entity=merged))
-    for view in views:
+    for view in (*views, *_marked_copies(catalog, views)):
         grown = deepcopy(catalog.views.get(view.name, view))
         if (grown.entity, grown.stream) != (view.entity, view.stream):
             raise name_in_use("view", view.name)

@@ -6,7 +6,7 @@ import copy
 import dataclasses
 from collections.abc import Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, overload
+from typing import TYPE_CHECKING, Any, TypeGuard, overload
 
 import numpy as np
 import pyarrow as pa
@@ -36,6 +36,7 @@ from . import (
     versions,
 )
 from .columns import Field, JoinedTable
+from .computed import ALL, Computed, as_key, on_events
 from .expression import Expression, require
 from .grouping import Group
 from .names import find_column, stored_name
@@ -154,13 +155,24 @@ class Events(Source):
 
     @checked
     def by(self, *keys: object) -> Group:
-        """For each event, the earlier events that have the same values in these columns."""
+        """For each event, the earlier events that have the same values in these columns or expressions.
+
+        Without keys, these are all earlier events.
+        """
         given = [it for key in keys for it in (key if isinstance(key, list) else [key])]
-        names = sorted({self._check_key("by", self._as_key("by", it)) for it in given})
-        if not names or self.id in names:
+        given = [it.column if self._is_key_column(it) else it for it in given]
+        columns = (it for it in given if not isinstance(it, Expression))
+        names = sorted({self._check_key("by", self._as_key("by", it)) for it in columns})
+        if self.id in names:
             raise ArgumentValueError(f"`by` has the keys {names}", "pass columns that several events share")
-        code = f"{self.name}.by({', '.join(map(repr, names))})"
-        return Group(self, {it: self[it] for it in names}, "_".join(names), code)
+        nodes = [as_key(it) for it in given if isinstance(it, Expression)] if given else [ALL]
+        by_key = {Computed.of("by", self, it): it for it in nodes}
+        computed = tuple(sorted(by_key, key=lambda it: it.name))
+        values: dict[str, Expression] = {it: self[it] for it in names}
+        values |= {it.name: by_key[it] for it in computed}
+        arguments = [*names, *(by_key[it] for it in computed)] if given else []
+        code = f"{self.name}.by({', '.join(map(repr, arguments))})"
+        return Group(self, values, "_".join(it.name for it in values.values()), code, computed_keys=computed)
 
     @overload
     def join(self, other: Table, on: object = None) -> JoinedTable: ...
@@ -172,13 +184,15 @@ class Events(Source):
 
         Args:
             other: A table, or a group such as `logins.by("user_id")`.
-            on: The column that supplies the key, or a column of another joined table. For several keys, a
-                mapping from their names. Defaults to the columns with the keys' names.
+            on: The column or expression that supplies the key, or a column of another joined table. For
+                several keys, a mapping from their names. Defaults to the columns with the keys' names.
         """
         if not isinstance(other, (Table, Group)):
             raise ArgumentTypeError(f"`join` cannot join {other!r:.80}", "pass a table, or `events.by(KEY)`")
         source = other if isinstance(other, Table) else other.events
         given: dict[str, object] = {it: it for it in other.keys}
+        types = source.columns if isinstance(other, Table) else other.key_types
+        computed = [] if isinstance(other, Table) else [it.name for it in other.computed_keys]
         if isinstance(on, Mapping):
             given |= {find_column("on", key, other.keys): value for key, value in on.items()}
         elif on is not None and len(given) == 1:
@@ -187,14 +201,18 @@ class Events(Source):
             raise ArgumentValueError(f"`on` is {on!r}", f"pass a mapping with the keys {list(given)}")
         keys = {}
         for key, value in given.items():
+            if key in computed and isinstance(other, Group):
+                keys[key] = require("on", self._computed_key(other, key, value), (types[key],))
+                continue
             found = value if isinstance(value, Expression) else self[find_column("on", value, self.columns)]
-            if isinstance(found, Field) and found.events is self and source.columns[key] == "int64":
+            if isinstance(found, Field) and found.events is self and types[key] == "int64":
                 found = self[self._as_key("on", found.column)]
-            if isinstance(found, Field) and found.type != (kind := source.columns[key]):
+            if isinstance(found, Field) and found.type != (kind := types[key]):
                 reason = f"on: `{found}` is of type {found.type}, but `{key}` of `{source.name}` is {kind}"
                 raise ArgumentTypeError(reason, self._retype(found.column, kind))
-            keys[key] = require("on", found, (source.columns[key],))
-        prefix = "_".join([*(it.name for key, it in keys.items() if it.name != key), source.name])
+            keys[key] = require("on", found, (types[key],))
+        renamed = (it.name for key, it in keys.items() if it.name != key and given[key] is not key)
+        prefix = "_".join([*renamed, source.name])
         code = f"{self.name}.join({other.name if isinstance(other, Table) else other}, on={given})"
         if isinstance(other, Table):
             return JoinedTable(other, keys, prefix, code)
@@ -316,6 +334,15 @@ class Events(Source):
         table = pa.table({name: reading.typed(rows[stored[name]], it) for name, it in self.types.items()})
         order = pa.table({"time": table[self.time], "id": table[self.id]})
         return Frame(table.take(pc.sort_indices(order, [("time", "ascending"), ("id", "ascending")])))
+
+    def _computed_key(self, group: Group, key: str, given: object) -> Expression:
+        """What supplies a group's computed key. By default, it is the same expression over these events."""
+        if given is key:
+            return on_events(group.keys[key], self)
+        return as_key(given if isinstance(given, Expression) else self[given])
+
+    def _is_key_column(self, node: object) -> TypeGuard[Field]:
+        return isinstance(node, Field) and node.events.name == self.name and node.type in ("string", "int64")
 
     def _as_key(self, argument: str, column: object) -> str:
         """The name of a column that is used as a key. If a null has made it floats, it becomes integers."""

@@ -20,6 +20,7 @@ from .names import digest, shortened
 INTEGERS = ("int64", "int32")
 NUMBERS = (*INTEGERS, "float64", "float32")
 _TIMES = ("timestamp", "date")
+_CALENDAR_UNITS = ("year", "quarter", "month", "week", "day", "hour")
 # Default names spell operators as words, because XGBoost and LightGBM reject some symbols.
 _ARITHMETIC = {"+": "plus", "-": "minus", "*": "times", "/": "over", "%": "mod", "**": "pow"}
 COMPARISONS = {"<": "lt", "<=": "le", ">": "gt", ">=": "ge", "==": "eq", "!=": "ne"}
@@ -204,6 +205,49 @@ class Expression(Guided):
         require("contains", self, ("string", "list"))
         return self._method("contains", "contains({}, {})", "bool", expression(value))
 
+    def sum(self) -> Expression:
+        """The sum of a list's elements. It is null for an empty list."""
+        return self._reduced("sum", "list_sum", "float64")
+
+    def mean(self) -> Expression:
+        """The mean of a list's elements."""
+        return self._reduced("mean", "list_avg", "float64")
+
+    def min(self) -> Expression:
+        """The smallest element of a list."""
+        return self._reduced("min", "list_min", self._element_type("min"))
+
+    def max(self) -> Expression:
+        """The largest element of a list."""
+        return self._reduced("max", "list_max", self._element_type("max"))
+
+    def json(self, path: str, type: str = "string") -> Expression:  # noqa: A002 (the natural name)
+        """A field of a JSON string, such as `"device.os"` or `"$.items[0].price"`. A missing one is null.
+
+        Args:
+            path: Field names after dots, in double quotes if they have one, and positions in brackets.
+            type: `string`, `int64`, `float64` or `bool`. A value that it cannot hold is null.
+        """
+        require("json", self, ("string",))
+        full = path if path.startswith("$") else f"${path}" if path.startswith("[") else f"$.{path}"
+        text = self._method("json", "json_extract_string({}, {})", "string", expression(full))
+        if type == "bool":
+            sql = "(case {} when 'true' then true when 'false' then false end)"
+            value: Expression = Operation("", "bool", "", "json", sql, operands=(text,))
+        else:
+            value = text if type == "string" else text.cast(type)
+        words = "_".join(re.findall(r"[^\W_]+", path))
+        code = f"{self}.json({path!r})" if type == "string" else f"{self}.json({path!r}, {type!r})"
+        return replace(value, name=shortened(f"{_part(self)}_{words}"), code=code)
+
+    def cast(self, type: str) -> Expression:  # noqa: A002 (the natural name)
+        """Converts to `int64`, `float64` or `string`. A float is rounded; a non-numeric string is null."""
+        if type not in ("int64", "float64", "string"):
+            raise ArgumentValueError(f"`type` is {type!r}", "pass 'int64', 'float64' or 'string'")
+        require("cast", self, (*(INTEGERS if type == "string" else NUMBERS), "bool", "string"))
+        result = self._method(f"as_{type}", f"cast({{}} as {type})", type)
+        return replace(result, code=f"{self}.cast({type!r})")
+
     def dot(self, other: Expression) -> Expression:
         """The dot product of two vectors."""
         _common_type("dot", require("dot", self, ("vector",)), expression(other))
@@ -229,6 +273,33 @@ class Expression(Guided):
         """A timestamp's day of the year, from 1."""
         return self._calendar("day_of_year", "dayofyear", zone)
 
+    def year(self, zone: str | Expression | None = None) -> Expression:
+        """A timestamp's year."""
+        return self._calendar("year", "year", zone)
+
+    def truncate(self, unit: str, zone: str | Expression | None = None) -> Expression:
+        """The start of a timestamp's `year`, `quarter`, `month`, `week`, `day` or `hour`, as a local time.
+
+        A week starts on Monday. As a key of `by`, it yields windows such as the month to date.
+        """
+        if unit not in _CALENDAR_UNITS:
+            raise ArgumentValueError(f"`unit` is {unit!r}", f"pass one of {', '.join(_CALENDAR_UNITS)}")
+        require("truncate", self, _TIMES)
+        zones = [] if zone is None else [require("zone", zone, ("string",))]
+        sql = f"date_trunc('{unit}', {{}} at time zone {{}})" if zones else f"date_trunc('{unit}', {{}})"
+        result = self._method(f"{unit}_start", sql, "timestamp", *zones)
+        return replace(result, code=f"{self}.truncate({', '.join(map(repr, [unit, *zones]))})")
+
+    def _element_type(self, method: str) -> str:
+        kind = require(method, self, ("list",)).type.removeprefix("list(").removesuffix(")")
+        return _common_type(method, Expression(self.name, kind, self.code))
+
+    def _reduced(self, method: str, function: str, kind: str) -> Expression:
+        if kind == "float64" and self._element_type(method) not in (*NUMBERS, "bool"):
+            reason = f"`{method}` does not accept `{self}`, which is of type {self.type}"
+            raise ArgumentTypeError(reason, "pass a list of numbers")
+        return self._method(method, f"{function}({{}})", kind)
+
     def _numeric(self, method: str, function: str) -> Expression:
         require(method, self, NUMBERS)
         return self._method(method, f"{function}({{}})", "float64")
@@ -248,6 +319,19 @@ class Expression(Guided):
         name = shortened("_".join([_part(self), method, *map(_part, arguments)]))
         code = f"{self}.{method}({', '.join(map(repr, arguments))})"
         return Operation(name, kind, code, method, sql, operands=(self, *arguments))
+
+    def __getitem__(self, position: int) -> Expression:
+        """An element of a list. The first is 0 and the last -1, and one beyond the end is null."""
+        kind = self._element_type("[]")
+        index = plain(position)
+        if isinstance(index, bool) or not isinstance(index, int):
+            raise ArgumentTypeError(f"`{self}` has no element {position!r}", "pass an integer")
+        sql = f"list_extract({{}}, {index + 1 if index >= 0 else index})"
+        result = self._method(f"at_{index}" if index >= 0 else f"from_end_{-index}", sql, kind)
+        return replace(result, code=f"{self}[{index}]")
+
+    # Python would otherwise iterate through `__getitem__`, without an end.
+    __iter__ = None
 
     def __add__(self, other: Operand) -> Expression:
         return _binary("+", self, other)

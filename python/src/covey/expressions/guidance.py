@@ -16,6 +16,10 @@ _EQUIVALENTS = {
     "median": "quantile(0.5, WINDOW)",
     "nunique": "n_unique(WINDOW)",
     "rolling": "mean(WINDOW)",
+    "ewm": "decayed_mean(HALF_LIFE)",
+    "shift": "lag(1)",
+    "value_counts": "top_k(K, WINDOW)",
+    "astype": "cast(TYPE)",
     "fillna": "fill_null(value)",
     "isna": "is_null()",
     "isin": "is_in(values)",
@@ -33,6 +37,7 @@ class Guided:
             kind, equivalent = type(self), _EQUIVALENTS.get(name, "")
             methods = [it for it in dir(kind) if not it.startswith("_") and callable(getattr(kind, it))]
             steps = [f"write `.{equivalent}`"] if equivalent.partition("(")[0] in methods else []
-            steps += [f"for a column, write `[{name!r}]`"] if hasattr(kind, "__getitem__") else []
+            has_columns = hasattr(kind, "__getitem__") and not hasattr(kind, "alias")
+            steps += [f"for a column, write `[{name!r}]`"] if has_columns else []
             steps += [f"the methods are: {', '.join(methods)}"] if methods else []
             raise invalid_as(AttributeError, f"{kind.__name__} has no attribute `{name}`", "; ".join(steps))

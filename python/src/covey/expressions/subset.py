@@ -11,8 +11,8 @@ from ..errors import ArgumentValueError, invalid_as
 from ..values.durations import Timestamp
 from . import building
 from .columns import Field
-from .expression import Constant, Expression, Operation, require, walk
-from .names import quoted, stored_name
+from .computed import row_sql
+from .expression import Expression, require, walk
 
 if TYPE_CHECKING:
     from .events import Events
@@ -30,7 +30,7 @@ class Subset:
     def of(cls, events: Events, condition: Expression) -> Subset:
         """See `Events.where`."""
         subset = cls(events, require("where", condition, ("bool",)))
-        _sql(events, subset.condition)
+        row_sql("where", events, subset.condition)
         if not any(isinstance(it, Field) for it in walk(subset.condition)):
             reason = f"`where` has the condition {subset.condition}, which is the same for all events"
             raise ArgumentValueError(reason, f"pass an expression, such as {events.name}[COLUMN] > 0")
@@ -60,7 +60,7 @@ class Subset:
             until: The exclusive end of the examples.
             name: The name of the service, dataset and model. The default depends on the condition.
         """
-        condition = _sql(self.events, self.condition)
+        condition = row_sql("where", self.events, self.condition)
         return building.event_set(self.events, features, label, (since, until), name, condition)
 
     def __getattr__(self, name: str) -> NoReturn:
@@ -70,16 +70,3 @@ class Subset:
 
     def __repr__(self) -> str:
         return f"{self.events.name}.where({self.condition})"
-
-
-def _sql(events: Events, node: Expression) -> str:
-    """A condition in SQL, over the columns of the stream."""
-    match node:
-        case Constant():
-            return node.sql
-        case Operation():
-            return node.sql.format(*(_sql(events, it) for it in node.operands))
-        case Field() if node.events.name == events.name:
-            return "now()" if node.column == events.time else quoted(stored_name(node.column))
-    reason = f"`where` cannot select events by `{node}`"
-    raise ArgumentValueError(reason, f"use only the columns of `{events.name}`, without windows and joins")

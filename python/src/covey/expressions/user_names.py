@@ -98,6 +98,11 @@ class UserNames:
         if stored != name:
             self.features.setdefault(stored, name)
 
+    def _add_computed(self, stored: Iterable[str]) -> None:
+        """Adds computed columns or keys, whose names end in a hash of their SQL."""
+        for name in stored:
+            self._add(name, _HASH.sub("", user_name(name)))
+
     def _add_source(self, view: wire.FeatureView, entity: wire.Entity) -> None:
         """Adds a view if it has events or a table."""
         origin = annotated(entity)
@@ -113,26 +118,31 @@ class UserNames:
 
     def _add_group(self, view: wire.FeatureView, entity: wire.Entity) -> None:
         """Adds a view if it has the windows of `events.by(KEYS)`."""
-        keys = [self.feature(it.name) for it in entity.join_keys]
-        description = f"Windows over {view.stream.rpartition('.')[2]} by {', '.join(keys)}"
+        computed = [it.name for it in view.computed]
+        described = [it.name if it.name in computed else self.feature(it.name) for it in entity.join_keys]
+        description = f"Windows over {view.stream.rpartition('.')[2]} by {', '.join(described)}"
         if view.stream not in self._offered or view.description != description:
             return
+        self._add_computed(computed)
+        keys = [self.feature(it.name) for it in entity.join_keys]
         self.groups[view.name] = f"{view.stream} by {' and '.join(keys)}"
         self._streams[view.name] = view.stream
         offered = self._offered.setdefault(view.name, {})
         for aggregate in (it for it in view.aggregates if it.name):
             name = user_name(aggregate.name)
-            # A hash tells a window from one with another filter, and from a column.
+            # A hash tells a window from one with another filter or expression, and from a column.
             stem = _HASH.sub("", name)
             if aggregate.condition:
                 name = f"{stem} where {self.sql(aggregate.condition)}"
-            elif stem in self._offered[view.stream].values():
+            elif aggregate.column in computed or stem in self._offered[view.stream].values():
                 name = stem
             self._add(aggregate.name, name)
             offered[aggregate.name] = "_".join([*keys, self.feature(aggregate.name)])
 
     def _add_service(self, service: wire.FeatureService) -> None:
         if annotated(service):
+            keys = {key for it in service.views for key in it.keys.values()}
+            self._add_computed(it.name for it in service.transformations if it.name in keys)
             self.add_escaped(it.name for it in service.request)
             self.add_escaped(it.name for it in service.transformations)
             for selection in service.views:

@@ -76,6 +76,7 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
         "event_key",
         || "what makes an event one event cannot change: declare a new view for it".to_owned(),
     )?;
+    super::computed::evolve(before, &mut stored, &previous.join_keys)?;
     for aggregate in earlier {
         if needs_new_tiles(&stored, &aggregate) {
             stored.aggregates.push(aggregate);

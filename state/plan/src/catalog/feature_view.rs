@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use covey_state::catalog::window::condition::CONDITIONS_MAX;
 use covey_state::catalog::window::{
-    Aggregate, Function, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN, WINDOW_MICROS_MAX,
-    WINDOW_MICROS_MIN,
+    Aggregate, Function, HALF_LIVES_MAX, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN,
+    WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
 };
 use covey_state::catalog::{Column, FeatureView, Rule};
 use covey_state::entity::JoinKey;
@@ -72,6 +72,7 @@ pub(super) fn check(
         check_window(&field, aggregate, version)?;
         check_unique(&mut names, &field, aggregate.name())?;
     }
+    super::computed::check(view, join_keys)?;
     let identifying = if version.supports(ClusterFeature::EventIdentity) { join_keys } else { &[] };
     check_event_key(view, identifying)?;
     if let Some(ttl) = view.ttl_micros {
@@ -301,6 +302,8 @@ fn check_aggregate(
     }
     check_quantile(&format!("{field}.quantile"), aggregate)?;
     check_count(&format!("{field}.count"), aggregate)?;
+    check_last(&format!("{field}.count"), view, aggregate)?;
+    check_half_life(&format!("{field}.half_life_micros"), aggregate)?;
     check_conditions(&format!("{field}.condition"), view, aggregate)
 }
 
@@ -331,6 +334,58 @@ fn check_count(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
             format!("a {function} has none; the functions `top_k` and `last_n` do")
         })
     }
+}
+
+/// Checks the limit on the number of values.
+fn check_last(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Result<(), Rejection> {
+    let function = aggregate.function;
+    let last = aggregate.last;
+    if last == 0 {
+        return ensure(function != Function::Trend, field, || {
+            format!("a trend needs the number of values, from 2 to {LIST_LENGTH_MAX}")
+        });
+    }
+    ensure(function.takes_last(), field, || {
+        format!("a {function} cannot be limited to the last {last} values")
+    })?;
+    ensure(last <= LIST_LENGTH_MAX, field, || {
+        format!("a window can be limited to the last 1 to {LIST_LENGTH_MAX} values, not {last}")
+    })?;
+    let column = view.columns.iter().find(|it| it.name == aggregate.column);
+    ensure(column.is_none_or(|it| !it.data_type.is_sequence()), field, || {
+        format!(
+            "`{}` has lists or vectors, of which a window cannot keep the last",
+            aggregate.column
+        )
+    })
+}
+
+/// Checks that a decayed window has a half-life, and fits in one epoch of its tiles.
+fn check_half_life(field: &str, aggregate: &Aggregate) -> Result<(), Rejection> {
+    let function = aggregate.function;
+    let half_life = aggregate.half_life_micros;
+    if !function.decays() {
+        return ensure(half_life == 0, field, || {
+            format!("a {function} has none; the functions `decayed_sum` and `decayed_mean` do")
+        });
+    }
+    let text = format_time_span(half_life);
+    ensure(
+        (STEP_MICROS_MIN..=LONG_WINDOW_MICROS_MAX).contains(&half_life),
+        field,
+        || {
+            let [shortest, longest] = [STEP_MICROS_MIN, LONG_WINDOW_MICROS_MAX].map(format_time_span);
+            format!("{text} is not a half-life from {shortest} to {longest}")
+        },
+    )?;
+    let reach = aggregate.window_micros.saturating_add(aggregate.step());
+    ensure(reach <= HALF_LIVES_MAX * half_life, field, || {
+        format!(
+            "the window, {}, and its step are longer than {HALF_LIVES_MAX} half-lives of {text}; shorten the window, because older values \
+             have no weight",
+            aggregate.length()
+        )
+    })
 }
 
 fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Result<(), Rejection> {

@@ -167,7 +167,16 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
             },
         )?;
     }
-    for key in &view.join_keys {
+    for computed in &declared.computed {
+        let field = &computed.name;
+        ensure(stream.field(field).is_none(), "computed", || {
+            format!(
+                "view `{name}` computes `{field}`, which is also a column of its stream `{stream_name}`; rename one"
+            )
+        })?;
+    }
+    let is_taken = |field: &str| declared.computation(field).is_none();
+    for key in view.join_keys.iter().filter(|it| is_taken(&it.name)) {
         let field = &key.name;
         let data_type = key.data_type;
         ensure(
@@ -181,7 +190,7 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
         )?;
     }
     check_masked(stream, view)?;
-    for column in &declared.columns {
+    for column in declared.columns.iter().filter(|it| is_taken(&it.name)) {
         check_column(stream, declared, column)
             .map_err(|reason| invalid("columns", format!("`{}` of view `{name}` {reason}", column.name)))?;
     }

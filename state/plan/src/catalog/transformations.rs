@@ -18,6 +18,9 @@ use crate::draft::{Draft, PlanError};
 /// The types of features by their names in vectors.
 type Types = BTreeMap<String, DataType>;
 
+/// The types of the join keys that each name supplies.
+type KeyTypes = BTreeMap<String, Vec<DataType>>;
+
 /// The service as it is stored: since cluster version 3, it compares float32 features with constants at float32 precision.
 pub(super) fn round_constants(
     draft: &Draft<'_>,
@@ -56,14 +59,19 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
         let field = format!("transformations[{position}]");
         let name = &transformation.name;
         check_column_name(draft.version, &format!("{field}.name"), name)?;
-        let is_new = !types.contains_key(name) && !keys.contains(name);
+        let key_types = keys.get(name);
+        let may_be_key = draft.version.supports(ClusterFeature::ComputedFeatures);
+        let is_new = !types.contains_key(name) && (may_be_key || key_types.is_none());
         ensure(is_new, &format!("{field}.name"), || {
             format!("`{name}` is there twice")
         })?;
         let field = format!("{field}.expression");
         check_text(&field, &transformation.text)?;
         let formula = Formula::new(transformation, &|name| types.get(name).copied());
-        let formula = formula.map_err(|reason| invalid(field, reason))?;
+        let formula = formula.map_err(|reason| invalid(&field, reason))?;
+        if let Some(key_types) = key_types {
+            check_key(service, &formula, key_types).map_err(|reason| invalid(field, reason))?;
+        }
         types.insert(formula.name, formula.data_type);
         let inputs = transformation.expression.features().into_iter();
         let inputs = inputs.flat_map(|input| origins.get(input).cloned().unwrap_or_else(|| [input].into()));
@@ -78,6 +86,24 @@ pub(super) fn declare(draft: &mut Draft<'_>, service: &FeatureService) -> Result
         }
     }
     Ok(())
+}
+
+/// Checks a transformation that supplies join keys of these types. It is computed before any view is read.
+fn check_key(service: &FeatureService, formula: &Formula, key_types: &[DataType]) -> Result<(), String> {
+    let name = &formula.name;
+    let is_requested = |input: &&String| service.request.iter().any(|it| it.name == **input);
+    if let Some(input) = formula.inputs.iter().find(|it| !is_requested(it)) {
+        return Err(format!(
+            "`{name}` supplies a join key, so it can read only request features, and `{input}` is not one"
+        ));
+    }
+    match key_types.iter().find(|it| **it != formula.data_type) {
+        Some(expected) => Err(format!(
+            "it is {}, but the join key `{name}` is {expected}",
+            formula.data_type
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Rejects a new view version that would break a transformation of the services that read it.
@@ -103,17 +129,17 @@ pub(super) fn check_view_change(
     Ok(())
 }
 
-/// A service's input feature types and join key names, with `next` replacing the view of the same name.
+/// A service's input feature types and join keys, with `next` replacing the view of the same name.
 fn resolve_inputs(
     draft: &Draft<'_>,
     service: &FeatureService,
     next: Option<&FeatureView>,
-) -> Result<(Types, BTreeSet<String>), PlanError> {
+) -> Result<(Types, KeyTypes), PlanError> {
     let request = service.request.iter();
     let mut types: Types = request
         .map(|feature| (feature.name.clone(), feature.data_type))
         .collect();
-    let mut keys = BTreeSet::new();
+    let mut keys = KeyTypes::new();
     for selection in &service.views {
         let name = &selection.view;
         let installed: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
@@ -125,11 +151,10 @@ fn resolve_inputs(
                 types.insert(selection.name_of(feature), view.feature_type(position));
             }
         }
-        let names = installed
-            .join_keys
-            .iter()
-            .map(|key| selection.key_name(&key.name));
-        keys.extend(names.map(str::to_owned));
+        for key in &installed.join_keys {
+            let name = selection.key_name(&key.name).to_owned();
+            keys.entry(name).or_default().push(key.data_type);
+        }
     }
     Ok((types, keys))
 }

@@ -19,9 +19,8 @@ use covey_state::machine::state_reader::Fault;
 use covey_state::machine::validation::{ROWS_MAX, check_limit, conflict, ensure};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::row::Row;
-use covey_state::rows::derivation::{DerivedRows, LogTime, OutboxEntry, StreamCommand};
+use covey_state::rows::derivation::{DerivedRows, EventRow, LogTime, OutboxEntry, StreamCommand};
 use covey_state::topology::split::ShardState;
-use covey_state::value::Value;
 
 use super::events::{backdate, derived, rebuild, ties};
 use super::write::{Derivation, Rows, Write};
@@ -99,21 +98,21 @@ fn derive_all(draft: &mut Draft<'_>, request: &RequestId, parts: &[DerivedRows])
 }
 
 /// Lists events of a stored stream in its outbox.
-pub(super) fn enqueue(
-    draft: &mut Draft<'_>,
-    stream: ViewId,
-    events: Vec<EntityKey>,
-    dropped: Vec<(EntityKey, Vec<Value>)>,
-) {
+pub(super) fn enqueue(draft: &mut Draft<'_>, stream: ViewId, events: Vec<EntityKey>, dropped: Vec<EventRow>) {
     if !events.is_empty() {
         let at = draft.now;
+        let mut dropped_times = Vec::new();
+        if draft.version.supports(ClusterFeature::ComputedFeatures) {
+            dropped_times.extend(dropped.iter().map(|it| it.event_time));
+        }
         draft.put(
             Key::Outbox(stream, draft.position.index),
             OutboxEntry {
                 at,
                 events,
-                dropped,
+                dropped: dropped.into_iter().map(|it| (it.id, it.values)).collect(),
                 claimed: None,
+                dropped_times,
             },
         );
     }

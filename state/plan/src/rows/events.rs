@@ -32,11 +32,11 @@ use covey_state::machine::state_reader::{Fault, StateReader};
 use covey_state::machine::version::ClusterFeature;
 use covey_state::row::{Columns, Row, RowVersion};
 use covey_state::rows::dead_letter::LetterPosition;
+use covey_state::rows::derivation::EventRow;
 use covey_state::rows::event::{Event, EventVersion, Replacement};
 use covey_state::rows::event_rules::Writer;
 use covey_state::rows::history;
 use covey_state::rows::read::event_of;
-use covey_state::value::Value;
 
 use self::source_row::SourceWrite;
 use self::timing::{Schedule, Timing};
@@ -63,8 +63,8 @@ pub(super) struct EventChanges {
     pub(super) warnings: BTreeMap<RowWarning, (u32, u32)>,
     /// Likewise.
     pub(super) known: KnownEvents,
-    /// The values of the versions that exceeded [`covey_state::rows::event::VERSIONS_MAX`], with their entities.
-    pub(super) dropped: Vec<(EntityKey, Vec<Value>)>,
+    /// The rows of the versions that exceeded [`covey_state::rows::event::VERSIONS_MAX`].
+    pub(super) dropped: Vec<EventRow>,
     /// Whether each entity had a [`Replacement`] before the command, if that has been read already.
     pub(super) replaced_entities: Option<Vec<bool>>,
 }
@@ -535,7 +535,11 @@ impl EventUpdate {
             let was_current = Some(row.version()) == self.previous_current;
             let is_retained = version(&row).is_some();
             if !is_retained {
-                changes.dropped.push((entity.clone(), row.values.clone()));
+                changes.dropped.push(EventRow {
+                    id: entity.clone(),
+                    event_time: row.event_time,
+                    values: row.values.clone(),
+                });
             }
             if was_current && row.version() != current {
                 draft.delete(row_key(entity, view, row.version(), was_current));

@@ -63,6 +63,7 @@ fn payments() -> InstalledView {
             aggregates: vec![sum(HOUR), sum(7 * DAY)],
             annotations: Default::default(),
             indexes: Vec::new(),
+            computed: Vec::new(),
         },
         changed_at: Timestamp::from_micros(0),
         kept_since: None,

@@ -114,6 +114,7 @@ pub(crate) fn payments() -> FeatureView {
         ],
         annotations: Default::default(),
         indexes: Vec::new(),
+        computed: Vec::new(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod cached_sums;
 mod columnar;
+mod counted;
 mod extended;
 mod row_scan;
 mod sealing;

@@ -10,7 +10,7 @@ use super::calendar::{self, TimeUnit};
 use super::formula::{Row, Term};
 use super::function::Function;
 use super::function::Function as F;
-use super::strings;
+use super::{json, lists, strings};
 use crate::id::Timestamp;
 use crate::time_span::DAY;
 use crate::value::Value;
@@ -115,7 +115,7 @@ fn short_circuit(decisive: bool, operands: impl Iterator<Item = Option<bool>>) -
     result
 }
 
-fn order(left: &Value, right: &Value) -> Option<Ordering> {
+pub(super) fn order(left: &Value, right: &Value) -> Option<Ordering> {
     match (left, right) {
         (Bool(left), Bool(right)) => Some(left.cmp(right)),
         (Int64(left), Int64(right)) => Some(left.cmp(right)),
@@ -161,6 +161,10 @@ fn eval_unary(function: Function, value: &Value) -> Option<Value> {
         }
         (F::Length, Text(text)) => count(text.chars().count()),
         (F::Length, Value::List(list)) => count(list.values().count()),
+        (F::ListSum, Value::List(list)) => finite(lists::sum(list)?),
+        (F::ListMean, Value::List(list)) => finite(lists::mean(list)?),
+        (F::ListMin, Value::List(list)) => lists::extreme(list, Ordering::Less),
+        (F::ListMax, Value::List(list)) => lists::extreme(list, Ordering::Greater),
         (F::Epoch, Value::Timestamp(at)) => Some(Float64(at.micros() as f64 / 1e6)),
         (_, Value::Timestamp(at)) => calendar::part(function, *at).map(Int64),
         (_, Float64(number)) => finite(eval_float(function, *number)?),
@@ -231,9 +235,11 @@ fn eval_binary(function: Function, left: &Value, right: &Value) -> Option<Value>
         (F::EndsWith, Text(text), Text(part)) => Some(Bool(text.ends_with(part))),
         (F::Contains, Text(text), Text(part)) => Some(Bool(text.contains(part))),
         (F::Contains, Value::List(list), needle) if !needle.is_null() => {
-            let mut items = list.values().map(|item| widened(Cow::Owned(item)));
+            let mut items = lists::elements(list);
             Some(Bool(items.any(|item| equal(&item, needle) == Some(true))))
         }
+        (F::ListExtract, Value::List(list), Int64(position)) => lists::element(list, *position),
+        (F::JsonExtract, Text(document), Text(path)) => json::extract(document, path).map(Text),
         (F::Substring, Text(text), Int64(first)) => strings::substring(text, *first, i64::MAX).map(Text),
         (F::DotProduct, Value::Vector(left), Value::Vector(right)) => finite(dot(left, right)),
         (F::CosineSimilarity, Value::Vector(left), Value::Vector(right)) => {

@@ -69,7 +69,9 @@ impl Float32Features {
                 | Aggregation::First
                 | Aggregation::Last
                 | Aggregation::Quantile => &mut self.numbers,
-                Aggregation::TopK | Aggregation::LastN => &mut self.lists,
+                Aggregation::TopK | Aggregation::LastN | Aggregation::FirstN | Aggregation::LastNDistinct => {
+                    &mut self.lists
+                }
                 Aggregation::Count
                 | Aggregation::Sum
                 | Aggregation::Mean
@@ -77,6 +79,10 @@ impl Float32Features {
                 | Aggregation::Stddev
                 | Aggregation::TimeSinceLast
                 | Aggregation::TimeSinceFirst
+                | Aggregation::TopShare
+                | Aggregation::DecayedSum
+                | Aggregation::DecayedMean
+                | Aggregation::Trend
                 | Aggregation::DistinctCount => continue,
             };
             let name = aggregate.name();
@@ -107,6 +113,9 @@ impl Float32Features {
             ) => {
                 let mut variables = arguments.iter().filter(|it| constant(it).is_none()).peekable();
                 variables.peek().is_some() && variables.all(|it| self.is_float32(it))
+            }
+            Expression::Call(Function::ListExtract | Function::ListMin | Function::ListMax, arguments) => {
+                matches!(arguments.first(), Some(Expression::Feature(name)) if self.lists.contains(name))
             }
             Expression::Call(..) | Expression::Constant(_) | Expression::Now => false,
         }

@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use serde::{Deserialize, Serialize};
+
 use super::compute::{self, widened};
 use super::function::Function;
 use super::signature::{self, Type};
@@ -10,7 +12,7 @@ use crate::id::Timestamp;
 use crate::value::{DataType, Value};
 
 /// A checked transformation.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Formula {
     /// The name of the output feature.
     pub name: String,
@@ -24,7 +26,7 @@ pub struct Formula {
 }
 
 /// A part of a formula.
-#[derive(Debug, Clone, PartialEq)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) enum Term {
     Constant(Value),
     /// The input at this position.

@@ -21,13 +21,21 @@ macro_rules! functions {
             /// The functions that are called by name.
             pub const CALLED: &[Self] = &[$(Self::$called),*];
 
-            /// Whether release 0.2 lacks it.
-            pub(super) const fn needs_v3(self) -> bool {
-                let id = match self {
+            const fn id(self) -> u32 {
+                match self {
                     $(Self::$name => $number,)*
                     $(Self::$called => $called_number,)*
-                };
-                matches!(id, 22..100 | 138..)
+                }
+            }
+
+            /// Whether release 0.2 lacks it.
+            pub(super) const fn needs_v3(self) -> bool {
+                matches!(self.id(), 22..100 | 138..)
+            }
+
+            /// Whether release 0.4 lacks it.
+            pub(super) const fn needs_v5(self) -> bool {
+                matches!(self.id(), 24..100 | 162..)
             }
 
             /// Its SQL name.
@@ -129,4 +137,10 @@ functions! {
     159 Position "strpos",
     160 Concat "concat",
     161 Levenshtein "levenshtein",
+    162 ListExtract "list_extract",
+    163 ListSum "list_sum",
+    164 ListMean "list_avg",
+    165 ListMin "list_min",
+    166 ListMax "list_max",
+    167 JsonExtract "json_extract_string",
 }

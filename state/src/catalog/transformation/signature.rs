@@ -62,6 +62,9 @@ pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> 
         (F::Length | F::Contains, _) if matches!(actual.first(), Some(Some(DataType::List(_)))) => {
             list_signature(function, actual)
         }
+        (F::ListExtract | F::ListSum | F::ListMean | F::ListMin | F::ListMax, _) => {
+            list_signature(function, actual)
+        }
         (F::Concat, 1..) => fixed(&vec![Text; count], Text),
         (F::DotProduct | F::CosineSimilarity, _) => match actual {
             [Some(vector @ DataType::Vector(_)), _] => fixed(&[*vector, *vector], Float64),
@@ -76,7 +79,7 @@ const fn string_or_time(function: Function, count: usize) -> Option<(&'static [D
     use Function as F;
     Some(match (function, count) {
         (F::Lower | F::Upper | F::Reverse, _) | (F::Trim | F::LeftTrim | F::RightTrim, 1) => (&[Text], Text),
-        (F::Join | F::Trim | F::LeftTrim | F::RightTrim, _) => (&[Text, Text], Text),
+        (F::Join | F::Trim | F::LeftTrim | F::RightTrim | F::JsonExtract, _) => (&[Text, Text], Text),
         (F::Length, _) => (&[Text], Int64),
         (F::StartsWith | F::EndsWith | F::Contains | F::Like, _) => (&[Text, Text], Bool),
         (F::Position | F::Levenshtein, _) => (&[Text, Text], Int64),
@@ -152,15 +155,19 @@ fn cast(function: Function, actual: &[Type]) -> Option<Signature> {
 }
 
 fn list_signature(function: Function, actual: &[Type]) -> Option<Signature> {
-    match (function, actual) {
-        (Function::Length, [_]) => without_coercion(actual, Int64),
-        (Function::Contains, [Some(list @ DataType::List(element)), _]) => {
-            let element = widened(element.data_type());
-            if !element.is_legacy() {
-                return None;
-            }
-            exactly(actual, &[*list, element], Bool)
+    let Some(list @ DataType::List(element)) = *actual.first()? else {
+        return None;
+    };
+    let element = widened(element.data_type());
+    match function {
+        Function::Length => exactly(actual, &[list], Int64),
+        _ if !element.is_legacy() => None,
+        Function::Contains => exactly(actual, &[list, element], Bool),
+        Function::ListExtract => exactly(actual, &[list, Int64], element),
+        Function::ListMin | Function::ListMax => exactly(actual, &[list], element),
+        Function::ListSum | Function::ListMean if element.can_be_summed() => {
+            exactly(actual, &[list], Float64)
         }
-        (_, _) => None,
+        _ => None,
     }
 }

@@ -69,15 +69,25 @@ impl Function {
     /// What its result says about the events in its window.
     pub const fn window_value(self) -> WindowValue {
         match self {
-            Self::First | Self::Last | Self::LastN | Self::TopK | Self::Min | Self::Max | Self::Quantile => {
-                WindowValue::Copy
-            }
+            Self::First
+            | Self::FirstN
+            | Self::Last
+            | Self::LastN
+            | Self::LastNDistinct
+            | Self::TopK
+            | Self::Min
+            | Self::Max
+            | Self::Quantile => WindowValue::Copy,
             Self::Count
             | Self::Sum
             | Self::Mean
             | Self::Variance
             | Self::Stddev
             | Self::DistinctCount
+            | Self::TopShare
+            | Self::DecayedSum
+            | Self::DecayedMean
+            | Self::Trend
             | Self::TimeSinceLast
             | Self::TimeSinceFirst => WindowValue::Statistic,
         }

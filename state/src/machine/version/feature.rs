@@ -227,5 +227,7 @@ features! {
         DroppedRows,
         /// Each group's leader runs its backfills, instead of the control group's leader.
         LeaderMaintenance,
+        /// Computed columns and join keys, windows by row count, decayed aggregates, and list and JSON functions.
+        ComputedFeatures,
     }
 }

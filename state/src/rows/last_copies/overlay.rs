@@ -28,8 +28,8 @@ pub struct LostEvent {
     pub state: u64,
     /// The versions in effect, oldest first. Each takes the place of the stream's version with its created time.
     pub versions: Vec<MergedVersion>,
-    /// The values of all lost rows, also of those that are not in effect. Their entities may have the event.
-    pub rows: Vec<Vec<Value>>,
+    /// The event times and values of all lost rows, also of those that are not in effect. Their entities may have the event.
+    pub rows: Vec<(Timestamp, Vec<Value>)>,
     /// The versions of the copies with earlier states, by state.
     pub earlier: BTreeMap<u64, Vec<MergedVersion>>,
     /// The partial writes that have followed the latest state, oldest first, each with only the columns that it wrote.
@@ -68,7 +68,7 @@ impl LostEvent {
                 && lost.row.event_time >= oldest
                 && let Some(row) = replaced(lost.row)?
             {
-                rows.push(row.values.clone());
+                rows.push((row.event_time, row.values.clone()));
                 values = Some(KnownValues {
                     known: known.clone(),
                     values: row.values,

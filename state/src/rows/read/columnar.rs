@@ -15,7 +15,7 @@ use std::ops::{ControlFlow, Range};
 use self::fixed_point::FixedPoint;
 use self::membership::Membership;
 use self::series::Series;
-use crate::catalog::window::Function;
+use crate::catalog::window::{Aggregate, Function};
 use crate::entity::EntityKey;
 use crate::id::ViewId;
 use crate::key::Key;
@@ -86,7 +86,7 @@ impl<'a> ColumnarReader<'a> {
         for requested in &plan.requested {
             let Some((kernel, source, window)) = requested.as_ref().and_then(|it| {
                 Some((
-                    Kernel::of(it.aggregate.function)?,
+                    Kernel::of(it.aggregate)?,
                     plan.layout.source_of(it.aggregate)?,
                     it.window,
                 ))
@@ -238,8 +238,9 @@ impl<'a> ColumnarReader<'a> {
 }
 
 impl Kernel {
-    const fn of(function: Function) -> Option<Self> {
-        match function {
+    const fn of(aggregate: &Aggregate) -> Option<Self> {
+        match aggregate.function {
+            _ if aggregate.last > 0 => None,
             Function::Count => Some(Self::Count),
             Function::Sum => Some(Self::Sum),
             Function::Mean => Some(Self::Mean),
@@ -253,7 +254,13 @@ impl Kernel {
             | Function::DistinctCount
             | Function::Quantile
             | Function::TopK
+            | Function::TopShare
             | Function::LastN
+            | Function::LastNDistinct
+            | Function::FirstN
+            | Function::DecayedSum
+            | Function::DecayedMean
+            | Function::Trend
             | Function::First => None,
         }
     }

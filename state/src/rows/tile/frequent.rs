@@ -57,6 +57,12 @@ impl Frequent {
         Some(values.map(|(value, _)| value.clone()).collect())
     }
 
+    /// The share of the most frequent value; `None` without values, or if there were too many distinct ones.
+    pub(super) fn top_share(&self) -> Option<f64> {
+        let counts = || self.counts.iter().map(|(_, count)| *count);
+        Some(counts().max()? as f64 / counts().sum::<u64>() as f64)
+    }
+
     fn add_many(&mut self, value: &Value, count: u64) {
         if self.is_over {
             return;

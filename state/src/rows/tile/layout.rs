@@ -5,13 +5,12 @@
 use crate::catalog::FeatureView;
 use crate::catalog::window::condition::{Condition, to_text};
 use crate::catalog::window::{Aggregate, Function};
-use crate::id::Timestamp;
 use crate::row::{Row, RowVersion};
 use crate::rows::block::{Fields, MalformedBlock};
-use crate::rows::tile::{Frequent, Recent, Tile};
-use crate::time_span::SECOND;
+use crate::rows::tile::Tile;
+use crate::rows::tile::decay::Decay;
 use crate::value::Value;
-use crate::value::list::{Element, List};
+use crate::value::list::Element;
 
 /// A position at which no row has a value.
 const NO_COLUMN: usize = usize::MAX;
@@ -32,18 +31,70 @@ pub struct Source<'a> {
     /// The indexes of the condition columns.
     condition_positions: Vec<usize>,
     /// The list element type for this column, if its values can form lists.
-    element: Option<Element>,
+    pub(super) element: Option<Element>,
     pub(super) kept: KeptValues,
+    /// Set if the values are weighted by their time.
+    pub(super) decay: Option<Decay>,
     /// See [`Aggregate::cleared_in`].
     cleared_in: Option<u32>,
 }
 
-/// The values that a [`Recent`] part keeps.
+/// A kind of part.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Kind {
+    Columns,
+    Squares,
+    Distinct,
+    Ranked,
+    Frequent,
+    Recent,
+}
+
+/// The values that a [`super::Recent`] part keeps.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) struct KeptValues {
     /// 0 for other kinds of parts.
     pub(super) count: u16,
-    is_oldest: bool,
+    pub(super) is_oldest: bool,
+    pub(super) is_distinct: bool,
+}
+
+impl Kind {
+    /// The kind that an aggregate reads.
+    #[inline]
+    pub(super) const fn of(aggregate: &Aggregate) -> Self {
+        if aggregate.last > 0 {
+            Self::Recent
+        } else {
+            Self::of_function(aggregate.function)
+        }
+    }
+
+    /// The kind that a function reads, unless it is limited to the last values.
+    #[inline]
+    pub(super) const fn of_function(function: Function) -> Self {
+        match function {
+            Function::Count
+            | Function::Sum
+            | Function::Mean
+            | Function::Min
+            | Function::Max
+            | Function::Last
+            | Function::DecayedSum
+            | Function::DecayedMean => Self::Columns,
+            Function::Variance | Function::Stddev => Self::Squares,
+            Function::DistinctCount => Self::Distinct,
+            Function::Quantile => Self::Ranked,
+            Function::TopK | Function::TopShare => Self::Frequent,
+            Function::LastN
+            | Function::LastNDistinct
+            | Function::FirstN
+            | Function::First
+            | Function::Trend
+            | Function::TimeSinceLast
+            | Function::TimeSinceFirst => Self::Recent,
+        }
+    }
 }
 
 /// The parts of a tile, in the order in which aggregates first need them.
@@ -68,11 +119,18 @@ impl<'a> Layout<'a> {
     pub fn of(view: &'a FeatureView) -> Self {
         let mut layout = Self::default();
         for aggregate in &view.aggregates {
-            let part = layout.part(aggregate.function);
+            let part = layout.part(aggregate);
             if part_index(part, aggregate).is_none()
                 && let Some(source) = Source::of(view, aggregate)
             {
-                part.push(source);
+                if source.decay.is_none() {
+                    part.push(source);
+                    continue;
+                }
+                part.extend(Decay::parts(aggregate.half_life_micros).map(|decay| Source {
+                    decay: Some(decay),
+                    ..source.clone()
+                }));
             }
         }
         layout
@@ -82,11 +140,10 @@ impl<'a> Layout<'a> {
     pub fn retain<'b>(mut self, aggregates: impl IntoIterator<Item = &'b Aggregate>) -> Self {
         let mut retained = Self::default();
         for aggregate in aggregates {
-            let remaining = self.part(aggregate.function);
+            let remaining = self.part(aggregate);
             if let Some(index) = part_index(remaining, aggregate) {
-                retained
-                    .part(aggregate.function)
-                    .extend(remaining.drain(..=index));
+                let count = first_decay(aggregate).map_or(1, |_| Decay::parts(0).len());
+                retained.part(aggregate).extend(remaining.drain(..index + count));
             }
         }
         retained
@@ -97,21 +154,14 @@ impl<'a> Layout<'a> {
         (self.columns.len(), self.details().map(Vec::len))
     }
 
-    fn part(&mut self, function: Function) -> &mut Vec<Source<'a>> {
-        match function {
-            Function::Count
-            | Function::Sum
-            | Function::Mean
-            | Function::Min
-            | Function::Max
-            | Function::Last => &mut self.columns,
-            Function::Variance | Function::Stddev => &mut self.squares,
-            Function::DistinctCount => &mut self.distinct,
-            Function::Quantile => &mut self.ranked,
-            Function::TopK => &mut self.frequent,
-            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
-                &mut self.recent
-            }
+    fn part(&mut self, aggregate: &Aggregate) -> &mut Vec<Source<'a>> {
+        match Kind::of(aggregate) {
+            Kind::Columns => &mut self.columns,
+            Kind::Squares => &mut self.squares,
+            Kind::Distinct => &mut self.distinct,
+            Kind::Ranked => &mut self.ranked,
+            Kind::Frequent => &mut self.frequent,
+            Kind::Recent => &mut self.recent,
         }
     }
 
@@ -186,109 +236,25 @@ impl<'a> Layout<'a> {
 
     /// The kind and the index of an aggregate's part, which are the same in all versions of a view.
     pub(crate) fn part_of(&self, aggregate: &Aggregate) -> Option<(u8, usize)> {
-        let (kind, parts) = self.parts_for(aggregate.function);
-        Some((kind, part_index(parts, aggregate)?))
+        let index = part_index(self.parts_for(aggregate), aggregate)?;
+        Some((Kind::of(aggregate) as u8, index))
     }
 
     /// The input of an aggregate's part.
     pub(crate) fn source_of(&self, aggregate: &Aggregate) -> Option<&Source<'a>> {
-        let (_, parts) = self.parts_for(aggregate.function);
+        let parts = self.parts_for(aggregate);
         parts.get(part_index(parts, aggregate)?)
     }
 
-    fn parts_for(&self, function: Function) -> (u8, &[Source<'a>]) {
-        match function {
-            Function::Count
-            | Function::Sum
-            | Function::Mean
-            | Function::Min
-            | Function::Max
-            | Function::Last => (0, &self.columns),
-            Function::Variance | Function::Stddev => (1, &self.squares),
-            Function::DistinctCount => (2, &self.distinct),
-            Function::Quantile => (3, &self.ranked),
-            Function::TopK => (4, &self.frequent),
-            Function::LastN | Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => {
-                (5, &self.recent)
-            }
+    fn parts_for(&self, aggregate: &Aggregate) -> &[Source<'a>] {
+        match Kind::of(aggregate) {
+            Kind::Columns => &self.columns,
+            Kind::Squares => &self.squares,
+            Kind::Distinct => &self.distinct,
+            Kind::Ranked => &self.ranked,
+            Kind::Frequent => &self.frequent,
+            Kind::Recent => &self.recent,
         }
-    }
-
-    /// The value of an aggregate as of `at`, from the merged tile of its window.
-    pub fn value(&self, aggregate: &Aggregate, merged: &Tile, at: Timestamp) -> Value {
-        self.value_at(aggregate, self.index_of(aggregate), merged, at)
-    }
-
-    /// Like [`Self::value`], given [`Self::index_of`] the aggregate. A part that the tile lacks counts as empty.
-    #[inline]
-    pub(crate) fn value_at(
-        &self,
-        aggregate: &Aggregate,
-        index: Option<usize>,
-        merged: &Tile,
-        at: Timestamp,
-    ) -> Value {
-        let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
-        let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
-        let column = || merged.columns.get(index?);
-        let squares = || merged.details.squares.get(index?);
-        let distinct = || merged.details.distinct.get(index?);
-        let ranked = || merged.details.ranked.get(index?);
-        match aggregate.function {
-            Function::Count => count(column().map_or(0, |column| column.count)),
-            Function::Sum => Value::Float64(column().map_or(0.0, |column| column.sum.value())),
-            Function::Mean => number(column().and_then(super::ColumnTile::mean)),
-            Function::Min => number(column().and_then(|column| column.min)),
-            Function::Max => number(column().and_then(|column| column.max)),
-            Function::Last => number(column().and_then(|column| column.last).map(|(_, last)| last)),
-            Function::Variance => number(squares().and_then(super::Squares::variance)),
-            Function::Stddev => number(squares().and_then(super::Squares::variance).map(f64::sqrt)),
-            Function::DistinctCount => count(distinct().map_or(0, super::Distinct::count)),
-            Function::Quantile => {
-                number(ranked().and_then(|ranked| ranked.quantile(aggregate.quantile_permille)))
-            }
-            Function::TopK | Function::LastN => index
-                .and_then(|index| self.list(aggregate, index, merged))
-                .unwrap_or(Value::Null),
-            Function::First | Function::TimeSinceLast | Function::TimeSinceFirst => index
-                .and_then(|index| self.one_value(aggregate, index, merged, at))
-                .unwrap_or(Value::Null),
-        }
-    }
-
-    /// The oldest or newest value, or its age at `at`; `None` for an empty window.
-    fn one_value(&self, aggregate: &Aggregate, index: usize, merged: &Tile, at: Timestamp) -> Option<Value> {
-        let source = &self.recent[index];
-        let (rank, value) = merged.details.lists.recent.get(index)?.newest()?;
-        if aggregate.function == Function::First {
-            return Some(value.clone().read_as(source.element?.data_type()));
-        }
-        let age = at.micros().saturating_sub(source.rank(*rank).event_time.micros());
-        Some(Value::Float64(age as f64 / SECOND as f64))
-    }
-
-    /// The list that an aggregate yields; `None` if the window has more values than are kept.
-    fn list(&self, aggregate: &Aggregate, index: usize, merged: &Tile) -> Option<Value> {
-        let lists = &merged.details.lists;
-        let count = usize::from(aggregate.count);
-        let no_frequent = Frequent::default();
-        let no_recent = Recent::default();
-        let (source, values) = match aggregate.function {
-            Function::TopK => (
-                &self.frequent[index],
-                lists.frequent.get(index).unwrap_or(&no_frequent).top(count)?,
-            ),
-            _ => (
-                &self.recent[index],
-                lists.recent.get(index).unwrap_or(&no_recent).values(),
-            ),
-        };
-        let element = source.element?;
-        let values: Vec<Value> = values
-            .into_iter()
-            .map(|value| value.read_as(element.data_type()))
-            .collect();
-        List::new(element, &values).map(Value::List)
     }
 }
 
@@ -298,19 +264,32 @@ fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
         source.column == aggregate.column
             && source.conditions == aggregate.conditions
             && source.kept == kept_values(aggregate)
+            && source.decay == first_decay(aggregate)
             && source.cleared_in == aggregate.cleared_in
     };
     sources.iter().position(is_match)
 }
 
+/// The first of the adjacent parts of a decayed aggregate.
+fn first_decay(aggregate: &Aggregate) -> Option<Decay> {
+    let half_life = aggregate.half_life_micros;
+    (half_life > 0).then(|| Decay::parts(half_life)[0])
+}
+
 const fn kept_values(aggregate: &Aggregate) -> KeptValues {
     let (count, is_oldest) = match aggregate.function {
-        Function::LastN => (aggregate.count, false),
+        _ if aggregate.last > 0 => (aggregate.last, false),
+        Function::LastN | Function::LastNDistinct => (aggregate.count, false),
+        Function::FirstN => (aggregate.count, true),
         Function::TimeSinceLast => (1, false),
         Function::First | Function::TimeSinceFirst => (1, true),
         _ => (0, false),
     };
-    KeptValues { count, is_oldest }
+    KeptValues {
+        count,
+        is_oldest,
+        is_distinct: matches!(aggregate.function, Function::LastNDistinct),
+    }
 }
 
 impl<'a> Source<'a> {
@@ -334,11 +313,12 @@ impl<'a> Source<'a> {
                 .get(position)
                 .and_then(|it| Element::new(it.data_type)),
             kept: kept_values(aggregate),
+            decay: first_decay(aggregate),
             cleared_in: aggregate.cleared_in,
         })
     }
 
-    /// Converts between a row's version and the version under which a [`Recent`] part keeps its value.
+    /// Converts between a row's version and the version under which a [`super::Recent`] part keeps its value.
     pub(super) const fn rank(&self, version: RowVersion) -> RowVersion {
         if self.kept.is_oldest { version.inverted() } else { version }
     }

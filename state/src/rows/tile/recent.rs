@@ -4,13 +4,17 @@ use std::cmp::Reverse;
 
 use serde::{Deserialize, Serialize};
 
+use super::layout::KeptValues;
 use crate::row::RowVersion;
 use crate::value::Value;
+
+/// Set in [`Recent::most`] if only the newest of equal values is kept. Since cluster version 5.
+const DISTINCT: u16 = 1 << 15;
 
 /// The newest values of one column in a tile, each with its row version, newest first.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
 pub struct Recent {
-    /// The number of values to keep.
+    /// The number of values to keep, and the flag [`DISTINCT`].
     most: u16,
     values: Vec<(RowVersion, Value)>,
 }
@@ -22,31 +26,54 @@ impl Recent {
         size_of::<Self>() + self.values.capacity() * size_of::<(RowVersion, Value)>() + content
     }
 
-    /// Adds a row's value, keeping at most `limit`.
-    pub(super) fn add(&mut self, version: RowVersion, value: &Value, limit: u16) {
-        self.most = limit;
+    /// Adds a row's value.
+    pub(super) fn add(&mut self, version: RowVersion, value: &Value, kept: KeptValues) {
+        self.most = if kept.is_distinct { kept.count | DISTINCT } else { kept.count };
         let index = self.values.partition_point(|(existing, _)| *existing > version);
-        if index < usize::from(limit) {
-            self.values.insert(index, (version, value.clone()));
-            self.values.truncate(usize::from(limit));
+        if index >= usize::from(kept.count) {
+            return;
         }
+        if kept.is_distinct {
+            match self.values.iter().position(|(_, it)| it.same_bits(value)) {
+                Some(newer) if newer < index => return,
+                Some(older) => drop(self.values.remove(older)),
+                None => {}
+            }
+        }
+        self.values.insert(index, (version, value.clone()));
+        self.values.truncate(usize::from(kept.count));
     }
 
     /// Merges the values of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.most = self.most.max(other.most);
-        self.values.extend_from_slice(&other.values);
+        let limit = usize::from(self.most & !DISTINCT);
+        // The values of older tiles are not copied once there are enough.
+        let oldest = self
+            .values
+            .get(limit.saturating_sub(1))
+            .map(|(version, _)| *version);
+        let newer = other
+            .values
+            .partition_point(|(version, _)| Some(*version) > oldest);
+        if newer == 0 {
+            return;
+        }
+        self.values.extend_from_slice(&other.values[..newer]);
         self.values.sort_by_key(|(version, _)| Reverse(*version));
-        self.values.truncate(usize::from(self.most));
+        if self.most & DISTINCT != 0 {
+            for entry in std::mem::take(&mut self.values) {
+                if !self.values.iter().any(|(_, it)| it.same_bits(&entry.1)) {
+                    self.values.push(entry);
+                }
+            }
+        }
+        self.values.truncate(limit);
     }
 
-    pub(super) fn newest(&self) -> Option<&(RowVersion, Value)> {
-        self.values.first()
-    }
-
-    /// The values, the newest first.
-    pub(super) fn values(&self) -> Vec<Value> {
-        self.values.iter().map(|(_, value)| value.clone()).collect()
+    /// The values with their versions, the newest first.
+    pub(super) fn entries(&self) -> &[(RowVersion, Value)] {
+        &self.values
     }
 }
 
@@ -55,6 +82,12 @@ mod tests {
     use super::*;
     use crate::id::Timestamp;
 
+    const THREE: KeptValues = KeptValues {
+        count: 3,
+        is_oldest: false,
+        is_distinct: false,
+    };
+
     fn recent_of(timestamps: &[i64]) -> Recent {
         let mut recent = Recent::default();
         for at in timestamps {
@@ -62,7 +95,7 @@ mod tests {
                 event_time: Timestamp::from_micros(*at),
                 ..RowVersion::OLDEST
             };
-            recent.add(version, &Value::Int64(*at), 3);
+            recent.add(version, &Value::Int64(*at), THREE);
         }
         recent
     }
@@ -70,7 +103,8 @@ mod tests {
     #[test]
     fn newest_values_are_independent_of_order_and_tiling() {
         let all = recent_of(&[5, 1, 9, 3, 7]);
-        assert_eq!(all.values(), [9, 7, 5].map(Value::Int64));
+        let values: Vec<Value> = all.entries().iter().map(|(_, it)| it.clone()).collect();
+        assert_eq!(values, [9, 7, 5].map(Value::Int64));
         let mut merged = recent_of(&[3, 5]);
         merged.merge(&Recent::default());
         merged.merge(&recent_of(&[9, 1, 7]));

@@ -156,6 +156,7 @@ impl View {
             retention_micros: None,
             event_key: vec![Field::Id.name().to_owned()],
             indexes: Vec::new(),
+            computed: Vec::new(),
             annotations: Annotations::default(),
             stream: Some(Self::Payments.name().to_owned()),
         }

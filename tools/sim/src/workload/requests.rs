@@ -249,6 +249,7 @@ fn view(id: ViewId, name: &str) -> InstalledView {
                 .collect(),
             annotations: Default::default(),
             indexes: Vec::new(),
+            computed: Vec::new(),
         },
         changed_at: Timestamp::from_micros(1),
         kept_since: None,

@@ -272,6 +272,7 @@ mod tests {
         let view = Arc::new(sample::weather());
         ViewPlan {
             keys: view.join_keys.clone(),
+            computed_keys: Vec::new(),
             view,
             sources: [FeatureSource::Column(0)].into(),
             first: 0,

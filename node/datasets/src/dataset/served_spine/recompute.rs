@@ -66,6 +66,7 @@ impl Recomputer {
                 data_types: plan.data_types[features].to_vec(),
                 views: vec![ViewPlan {
                     keys,
+                    computed_keys: Vec::new(),
                     first: 0,
                     stage: 0,
                     ..view.clone()
@@ -112,6 +113,11 @@ impl Recomputer {
             let has_keys = view
                 .request_keys()
                 .all(|key| is_logged(&key.name) && !is_masked(&key.name));
+            let is_known = |name: &String| {
+                let position = plan.names.iter().position(|it| it == name);
+                position.is_some_and(|it| gaps[it].is_none()) && !is_masked(name)
+            };
+            let has_keys = has_keys && view.key_inputs().all(is_known);
             let has_rows = at <= started
                 && retention::check(alone, &times, 0..1, started.plus_micros(RETENTION_MARGIN_MICROS))
                     .is_ok();
@@ -147,17 +153,28 @@ impl Recomputer {
     ) -> Result<Vec<Vec<Value>>, Failure> {
         let plan = &build.inputs.plan;
         let mut complete = Vec::<Vec<Value>>::with_capacity(examples.features.len());
+        let computed_keys: Vec<_> = plan
+            .views
+            .iter()
+            .map(|it| computed_keys(plan, it, &examples))
+            .collect();
         let mut pending = std::mem::take(&mut examples.features).into_iter();
         let or_null =
             |column: Vec<Option<Value>>| column.into_iter().map(|it| it.unwrap_or(Value::Null)).collect();
-        for (view, alone) in plan.views.iter().zip(&self.views) {
+        for ((view, alone), computed) in plan.views.iter().zip(&self.views).zip(&computed_keys) {
             let mut columns: Vec<Vec<Option<Value>>> = pending.by_ref().take(view.sources.len()).collect();
             let values_of =
                 |key: &JoinKey| match plan.names[..complete.len()].iter().position(|it| *it == key.name) {
                     Some(position) => complete[position].as_slice(),
                     None => examples.keys[&key.name].as_slice(),
                 };
-            let keys: Vec<&[Value]> = view.keys.iter().map(values_of).collect();
+            let keys = view.keys.iter().enumerate();
+            let keys = keys.map(|(position, key)| {
+                computed
+                    .get(&position)
+                    .map_or_else(|| values_of(key), Vec::as_slice)
+            });
+            let keys: Vec<&[Value]> = keys.collect();
             read_view(build, alone, &keys, &examples.times, &mut columns).await?;
             complete.extend(columns.into_iter().map(or_null));
         }
@@ -176,6 +193,28 @@ impl Recomputer {
         }
         Ok(complete)
     }
+}
+
+/// The values of a view's computed join keys, by their positions. A key is null if the log lacks one of its inputs.
+fn computed_keys(plan: &ServicePlan, view: &ViewPlan, examples: &Examples) -> BTreeMap<usize, Vec<Value>> {
+    let mut keys = BTreeMap::new();
+    for key in &view.computed_keys {
+        let value = |(row, (at, _)): (usize, &(Timestamp, Timestamp))| {
+            let input = |name: &String| {
+                let position = plan.names.iter().position(|it| it == name)?;
+                examples.features[position][row]
+                    .as_ref()
+                    .map(std::slice::from_ref)
+            };
+            let inputs: Option<Vec<&[Value]>> = key.formula.inputs.iter().map(input).collect();
+            inputs.map_or(Value::Null, |it| key.formula.compute(&it, 0, *at))
+        };
+        keys.insert(
+            key.position,
+            examples.times.iter().enumerate().map(value).collect(),
+        );
+    }
+    keys
 }
 
 /// Reads the missing values of one view's features. They stay missing for an example with a null key.

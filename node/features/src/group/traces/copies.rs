@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::ops::ControlFlow;
 
-use covey_state::catalog::stream::Field;
+use covey_state::catalog::computed::Origin;
 use covey_state::entity::EntityKey;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::serving::outputs::parse_logged_name;
@@ -18,21 +18,21 @@ use super::value_texts;
 pub type FeatureValues = BTreeMap<String, BTreeSet<String>>;
 
 /// A page of a search for values in the rows that an erasure keeps.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ValueScan {
     /// The rows that the erasure removes, and where the page begins.
     pub erased: EventScan,
     /// The events of which it removes all rows.
     pub whole: BTreeSet<EntityKey>,
     /// The values to find in each field; see [`value_texts`].
-    pub values: Vec<(Field, BTreeSet<String>)>,
+    pub values: Vec<(Origin, BTreeSet<String>)>,
 }
 
 /// The result of a [`ValueScan`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct MissingValues {
     /// The values that the page does not have.
-    pub values: Vec<(Field, BTreeSet<String>)>,
+    pub values: Vec<(Origin, BTreeSet<String>)>,
     /// Where the next page begins; `None` at the end, or if no value is missing.
     pub next: Option<Key>,
 }
@@ -59,7 +59,7 @@ impl ValueScan {
             {
                 let id: Vec<Value> = id.0.iter().map(Value::from).collect();
                 for (field, missing) in &mut values {
-                    for text in value_texts(field.value(&id, &row.values)) {
+                    for text in value_texts(&field.value(&id, &row.values, row.event_time)) {
                         missing.remove(&text);
                     }
                 }

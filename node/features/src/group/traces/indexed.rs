@@ -8,6 +8,7 @@ use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use covey_runtime::metrics::{Maintenance, MaintenanceMetrics};
+use covey_state::catalog::computed::Origin;
 use covey_state::governance::erasure::index::{IndexedField, Term};
 use covey_state::time_span::MINUTE;
 use covey_state::{Fault, Key, Record, StateReader};
@@ -82,9 +83,8 @@ fn missing_values<'a>(
     for (field, texts) in &scan.values {
         let mut missing = BTreeSet::new();
         for text in texts {
-            let indexed = IndexedField::Event(scan.erased.stream, *field);
-            let reader = reader(Some(vec![(indexed, of_texts([text]))]));
-            single.values = vec![(*field, [text.clone()].into())];
+            let reader = reader(indexed(scan, field).map(|it| vec![(it, of_texts([text]))]));
+            single.values = vec![(field.clone(), [text.clone()].into())];
             let mut next = Some(scan.erased.from.clone());
             while let Some(from) = next {
                 single.erased.from = from;
@@ -97,10 +97,18 @@ fn missing_values<'a>(
             }
         }
         if !missing.is_empty() {
-            values.push((*field, missing));
+            values.push((field.clone(), missing));
         }
     }
     Ok(TraceMatches::MissingValues(MissingValues { values, next: None }))
+}
+
+/// `None` for a computed value, which the index lacks.
+const fn indexed(scan: &ValueScan, origin: &Origin) -> Option<IndexedField> {
+    match origin {
+        Origin::Field(field) => Some(IndexedField::Event(scan.erased.stream, *field)),
+        Origin::Computed(..) => None,
+    }
 }
 
 fn of_texts<'a>(texts: impl IntoIterator<Item = &'a String>) -> BTreeSet<Term> {
@@ -123,11 +131,9 @@ fn terms_of(search: &Search) -> Option<Terms> {
             vec![(field, of_texts(scan.keys.keys().filter_map(|key| key.first())))]
         }
         Search::MissingValues(scan) => {
-            let field = |it| IndexedField::Event(scan.erased.stream, it);
-            scan.values
-                .iter()
-                .map(|(it, texts)| (field(*it), of_texts(texts)))
-                .collect()
+            let values = scan.values.iter();
+            let terms = values.map(|(it, texts)| Some((indexed(scan, it)?, of_texts(texts))));
+            terms.collect::<Option<_>>()?
         }
         Search::LoggedValues { features, values, .. } => {
             let fields = features.iter().map(column).chain([IndexedField::LoggedKeys]);

@@ -40,7 +40,7 @@ pub(super) async fn erase(
         let mut newest = Newest::new();
         for (id, row) in matches.rows.iter().filter(|(_, row)| row.event_time < oldest) {
             let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            if let Some(entity) = projection.entity(&id, &row.values) {
+            if let Some(entity) = projection.entity(&id, &row.values, row.event_time) {
                 raise(&mut newest, entity, row.event_time);
             }
         }

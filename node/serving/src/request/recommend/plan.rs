@@ -175,7 +175,7 @@ fn lookups<'a>(plan: &'a ServicePlan, view: &'a ViewPlan) -> impl Iterator<Item 
 fn depends_on_item(plan: &ServicePlan, item: &str) -> Vec<bool> {
     let mut depends = vec![false; plan.stored_count()];
     for view in &plan.views {
-        let has_item = view.request_keys().any(|key| key.name == item)
+        let has_item = view.selectors().any(|name| name == item)
             || lookups(plan, view).any(|position| depends[position]);
         depends[positions(view)].fill(has_item);
     }
@@ -231,6 +231,12 @@ fn subset(plan: &ServicePlan, selected: &[bool], last: Option<Arc<Formula>>) -> 
         } else {
             formulas.iter().any(|formula| formula.inputs.contains(name))
         };
+        let is_request = is_request
+            || part
+                .views
+                .iter()
+                .flat_map(ViewPlan::key_inputs)
+                .any(|it| it == name);
         if is_request {
             let name = name.clone();
             let data_type = plan.data_types[position];

@@ -111,6 +111,7 @@ pub(super) fn records() -> Vec<(&'static str, Record)> {
     let id = EntityKey::integer(9);
     let entry = OutboxEntry {
         claimed: None,
+        dropped_times: Vec::new(),
         at: START,
         events: vec![id.clone()],
         dropped: vec![(id, vec![Value::Float64(1.0)])],

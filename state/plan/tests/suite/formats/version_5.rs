@@ -348,6 +348,7 @@ fn claimed_entry() -> String {
         events: Vec::new(),
         dropped: Vec::new(),
         claimed: Some(9),
+        dropped_times: Vec::new(),
     });
     hex::encode(record.encode_numbered(Vec::new()))
 }

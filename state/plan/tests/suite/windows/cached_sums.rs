@@ -11,6 +11,7 @@ use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, WindowSums, Windows, a
 use covey_state::time_span::{DAY, HOUR, MINUTE};
 use covey_state::{Fault, Key, Record, Row, StateReader, ViewId};
 
+use super::counted::counted_windows;
 use super::extended::extended_windows;
 use super::sweep::dense_history;
 use super::{assert_same_bits, every_window, facts, ingest};
@@ -90,7 +91,7 @@ proptest! {
     #[test]
     fn nearby_reads_in_any_order_match_tiles(
         (facts, order) in facts(),
-        definition in prop::sample::select(vec![every_window(), extended_windows()]),
+        definition in prop::sample::select(vec![every_window(), counted_windows(), extended_windows()]),
         early in 0usize..3,
         around in prop_oneof![Just(0), Just(HOUR), -3 * HOUR..0],
         reads in prop::collection::vec((prop::sample::select(vec![3 * HOUR, 90 * DAY]), prop_oneof![0i64..500, 0..6 * MINUTE]), 10),

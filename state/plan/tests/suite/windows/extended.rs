@@ -114,7 +114,7 @@ pub(super) fn extended_windows() -> FeatureView {
 }
 
 /// The rows in an aggregate's window that meet its conditions, oldest first.
-fn rows_in_window<'a>(rows: &'a [Row], aggregate: &Aggregate, as_of: AsOf) -> Vec<&'a Row> {
+pub(super) fn rows_in_window<'a>(rows: &'a [Row], aggregate: &Aggregate, as_of: AsOf) -> Vec<&'a Row> {
     let at = as_of.read_time.at().plus_micros(-aggregate.offset_micros);
     let step = aggregate.step_micros.unwrap_or(aggregate.hop().micros());
     let from = at.plus_micros(-aggregate.window_micros).floor_to(step);
@@ -184,9 +184,7 @@ fn naive_aggregate(rows: &[Row], aggregate: &Aggregate, as_of: AsOf) -> Value {
             values.iter().for_each(|value| sum.add(*value));
             Value::Float64(sum.value())
         }
-        Function::Count | Function::Mean | Function::Min | Function::Max => {
-            unreachable!("the view has no such window")
-        }
+        _ => unreachable!("the view has no such window"),
     }
 }
 
@@ -226,7 +224,7 @@ fn variance(values: &[f64]) -> Option<f64> {
 }
 
 /// Rounds the numbers of a fact, so that variances can be computed with integers.
-fn rounded(facts: Vec<super::Fact>) -> Vec<super::Fact> {
+pub(super) fn rounded(facts: Vec<super::Fact>) -> Vec<super::Fact> {
     let fact = |(card, ago, x, n, late): super::Fact| {
         let x = x.map(|x| (x % 1_000.0).trunc());
         (card, ago, x, n.map(|n| n % 7), late)

@@ -11,6 +11,7 @@ use covey_state::rows::read::{AsOf, ReadTime, WindowPlan, Windows, aggregates};
 use covey_state::time_span::{DAY, HOUR};
 use covey_state::{Fault, Key, Record, StateReader, Value};
 
+use super::counted::counted_windows;
 use super::extended::extended_windows;
 use super::sweep::dense_history;
 use super::{Fact, as_of, every_window, facts, ingest};
@@ -66,7 +67,7 @@ proptest! {
     #[test]
     fn row_scan_matches_tiles(
         (facts, order) in facts(),
-        definition in prop::sample::select(vec![every_window(), extended_windows()]),
+        definition in prop::sample::select(vec![every_window(), counted_windows(), extended_windows()]),
         longest in prop::sample::select(vec![0, 3 * HOUR, DAY, 90 * DAY]),
         as_of in as_of(),
     ) {

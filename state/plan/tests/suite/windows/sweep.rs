@@ -8,6 +8,7 @@ use covey_state::rows::read::{AsOf, Cutoff, ReadTime, Sweep, WindowPlan, latest_
 use covey_state::time_span::{DAY, HOUR, MINUTE, SECOND};
 use covey_state::{Command, Row, Timestamp, Value};
 
+use super::counted::counted_windows;
 use super::extended::{extended_windows, shifted_windows};
 use super::{Fact, assert_same_bits, every_window, facts, ingest, read};
 use crate::suite::samples;
@@ -75,7 +76,7 @@ proptest! {
         (facts, order) in facts(),
         read_times in read_times(),
         through in prop::option::of(0u64..30),
-        definition in prop::sample::select(vec![every_window(), extended_windows(), shifted_windows()]),
+        definition in prop::sample::select(vec![every_window(), counted_windows(), extended_windows(), shifted_windows()]),
     ) {
         let world = ingest(&definition, &facts, &order, 5, 0);
         assert_matches_tiles(&world, definition, &read_times, through)?;
