@@ -58,6 +58,9 @@ CANDIDATES: list[Candidate] = [
     ),
     Window(CARD, "count", "3d", "channel", "it's web"),
     Window(CARD, "count", "3d", "shop", 0),
+    Window(CARD, "sum", "3d", "fee", factor="shop"),
+    Window(CARD, "mean", "lifetime", "fee", last=3),
+    Window(("shop", "card"), "mean", "lifetime", "fee", last=20),
     Contrast(Own("amount"), "/", Window(CARD, "sum", "1h", "amount")),
     Contrast(Window(CARD, "count", "1h"), "/", Window(CARD, "count", "1d")),
     Contrast(Window(CARD, "count", "1d"), "-", Window(CARD, "count", "1d", "fraud")),
@@ -130,7 +133,12 @@ def sql(candidate: Candidate) -> str:
         tests.append(f"epoch(b.ts) >= floor((epoch(a.ts) - {length}) / {step}) * {step}")
     if candidate.equals is not None:
         tests.append(f"b.{candidate.column} = $${candidate.equals}$$")
-    aggregate = FUNCTIONS[candidate.function].format(f"b.{candidate.column or 'id'}")
+    value = f"(b.{candidate.column} * b.{candidate.factor})" if candidate.factor else None
+    aggregate = FUNCTIONS[candidate.function].format(value or f"b.{candidate.column or 'id'}")
+    if candidate.last:
+        tests.append(f"b.{candidate.column} is not null")
+        latest = f"list(b.{candidate.column} order by b.ts desc, b.created_time desc)"
+        aggregate = f"list_avg({latest}[:{candidate.last}])"
     has_keys = " and ".join(f"a.{key} is not null" for key in candidate.keys)
     query = f"select {aggregate} from seen b where b.reader = a.id and {' and '.join(tests)}"
     return f"if({has_keys}, ({query}), null)::double"
@@ -195,9 +203,12 @@ def test_every_proposed_candidate_is_an_expression_with_its_own_name(events: cov
     assert len({to_expression(it, events).name for it in candidates}) == len(candidates) > 300
 
 
-def test_the_last_of_simultaneous_values_is_not_a_candidate(events: covey.Events) -> None:
+@pytest.mark.parametrize(
+    "window", [Window(CARD, "last", "1d", "amount"), Window(CARD, "mean", "lifetime", "amount", last=3)]
+)
+def test_the_last_of_simultaneous_values_is_not_a_candidate(events: covey.Events, window: Window) -> None:
     with pytest.raises(NotReproducibleError):
-        evaluator(events, Options(Stream(TYPES, {}), "fraud")).values(Window(CARD, "last", "1d", "amount"))
+        evaluator(events, Options(Stream(TYPES, {}), "fraud")).values(window)
 
 
 def test_a_scan_rejects_unknown_columns_and_versions_of_other_views(events: covey.Events) -> None:

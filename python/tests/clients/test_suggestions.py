@@ -120,6 +120,38 @@ def test_earlier_labels_help_only_once_they_are_known(client: covey.Client) -> N
         store(client, "never", rows[:200], known={"bad": "90d"}).suggest("bad")
 
 
+def test_a_window_by_row_count_and_a_sum_of_products_are_found(client: covey.Client) -> None:
+    random = np.random.default_rng(0)
+    rows = payments(1_200)[["id", "ts", "card_id"]]
+    rows["qty"] = random.integers(1, 9, len(rows))
+    rows["price"] = random.uniform(1, 9, len(rows))
+    rows["usual"] = rows.groupby("card_id")["price"].transform(lambda it: it.shift().rolling(5, 1).mean())
+    spent = (rows["qty"] * rows["price"]).set_axis(rows["ts"]).groupby(rows["card_id"].to_numpy())
+    rows["spent"] = spent.transform(lambda it: it.rolling("73h", closed="left").sum()).to_numpy()
+    events = store(client, "baskets", rows)
+
+    usual = events.suggest("usual", exclude="spent", max_features=1)
+    spent = events.suggest("spent", exclude="usual", max_features=1)
+
+    assert sources(usual) == "baskets.by('card_id')['price'].mean(5)"
+    assert sources(spent) == "baskets.by('card_id')[(baskets['qty'] * baskets['price'])].sum('3d')"
+
+
+@pytest.mark.parametrize("name", ["distance", "d"])
+def test_a_measurement_is_not_a_key(client: covey.Client, name: str) -> None:
+    flights = pd.read_parquet(ROOT / "examples/flights/data/flights.parquet")[:3_000]
+    rows = payments(len(flights))[["id", "ts"]].join(flights[["origin", "dest", "flight"]])
+    rows[name] = flights["distance"].astype("int64")
+    rows["flight"] = rows["flight"].astype("int64")
+    # Each distance has its own level, which a window by distance would estimate best.
+    rows["level"] = rows[name] * 7_919 % 101 + np.random.default_rng(0).normal(size=len(rows))
+
+    found = store(client, f"routes_{name}", rows, known={"level": "1m"}).suggest("level", max_features=3)
+
+    assert re.match(r"\w+\.by\('(dest', 'origin|origin', 'dest)'\)\['level'\]", sources(found))
+    assert not re.search(rf"by\([^)]*'{name}'", sources(found))
+
+
 def test_shuffled_labels_yield_no_features(client: covey.Client) -> None:
     rows = payments(400).drop(columns="noise")
     labels = {f"y{seed}": np.random.default_rng(seed).permutation(rows["fraud"]) for seed in range(20)}

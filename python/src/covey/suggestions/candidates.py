@@ -10,7 +10,7 @@ import pyarrow as pa
 
 from .arrays import Floats, Integers
 from .history import History
-from .windows import DAY, HOUR, Windows
+from .windows import DAY, HOUR, NotReproducibleError, Windows, can_aggregate
 
 if TYPE_CHECKING:
     from ..expressions.events import Events
@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 # 1 January 1970 was a Thursday, and Sunday is 0.
 _FIRST_WEEKDAY = 4
 _CACHED_AGGREGATES = 128
+_EXACT_INTEGERS = 2.0**53
 
 
 @dataclass(frozen=True)
@@ -44,6 +45,10 @@ class Window:
     window: str
     column: str | None = None
     equals: str | int | None = None
+    # A second column that multiplies the first.
+    factor: str | None = None
+    # If set, the function is `mean`, of only this many of the latest values.
+    last: int | None = None
 
 
 @dataclass(frozen=True)
@@ -76,9 +81,11 @@ def to_expression(candidate: Candidate, events: Events) -> Expression:
         return left / right if candidate.operator == "/" else left - right
     group, column, equals = events.by(*candidate.keys), candidate.column, candidate.equals
     source: object = group
-    if column is not None:
+    if candidate.factor is not None:
+        source = group[events[column] * events[candidate.factor]]
+    elif column is not None:
         source = group[column] if equals is None else group.where(events[column] == equals)
-    aggregate: Expression = getattr(source, candidate.function)(candidate.window)
+    aggregate: Expression = getattr(source, candidate.function)(candidate.last or candidate.window)
     return aggregate
 
 
@@ -118,15 +125,28 @@ class Evaluator:
         if candidate.keys not in self._windows:
             self._windows[candidate.keys] = Windows(self._history, candidate.keys, self._rows)
         windows = self._windows[candidate.keys]
-        return windows.aggregate(candidate.function, candidate.window, self._inputs(candidate))
+        inputs = self._inputs(candidate)
+        if candidate.last and inputs is not None:
+            return windows.mean_of_latest(candidate.last, inputs)
+        return windows.aggregate(candidate.function, candidate.window, inputs)
 
     def _inputs(self, window: Window) -> Floats | None:
         if window.column is None:
             return None
+        if window.factor is not None:
+            return self._product(window.column, window.factor)
         if window.equals is not None:
             code = self._history.categories(window.column).index(window.equals)
             return np.where(self._history.codes(window.column) == code, 1.0, np.nan)
         return self._codes(window.column) if window.function == "n_unique" else self._column(window.column)
+
+    def _product(self, first: str, second: str) -> Floats:
+        with np.errstate(all="ignore"):
+            values = self._column(first) * self._column(second)
+        are_integers = all(pa.types.is_integer(self._history.table[it].type) for it in (first, second))
+        if not can_aggregate(values) or (are_integers and (np.abs(values) >= _EXACT_INTEGERS).any()):
+            raise NotReproducibleError
+        return values
 
     def _column(self, name: str) -> Floats:
         return self._codes(name) if self.is_categorical(Own(name)) else self._history.numbers(name)

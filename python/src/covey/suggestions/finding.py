@@ -45,7 +45,8 @@ def find(history: History, options: Options, budget: Budget) -> Findings:
     roles = _roles(history, examples, options, [it for it in options.columns() if it not in unusable])
     evaluator = Evaluator(history, examples.rows)
     windows = window_lengths(int(np.ptp(history.time[history.exists])), options.max_window)
-    selection = Selection(Space(roles, windows, evaluator), evaluator, examples, budget)
+    space = Space(roles, windows, evaluator, has_computed_features=options.has_computed_features)
+    selection = Selection(space, evaluator, examples, budget)
     selection.run(options.max_features)
     gains = measure_gains(selection.chosen, examples, budget)
     holdout_rows = len(examples.rows) - examples.split

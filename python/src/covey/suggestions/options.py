@@ -43,6 +43,8 @@ class Options:
     until: int | None = None
     max_window: str = LIFETIME
     max_features: int = 20
+    # Whether the cluster has windows over expressions and by row count.
+    has_computed_features: bool = True
 
     def __post_init__(self) -> None:
         self._check_columns()

@@ -20,6 +20,47 @@ KEYS_MAX, PAIRS_MAX = 8, 10
 _FILTER_VALUES_MAX = 6
 _KEY_BYTES_MAX = 1_024
 _IDENTIFIER = re.compile(r"(^|[\W_])(?i:id|key)$|[a-z]I[dD]$")
+_WORD = re.compile(r"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+_MEASUREMENT_WORDS = frozenset(
+    [
+        "age",
+        "amount",
+        "amt",
+        "balance",
+        "bytes",
+        "cents",
+        "cost",
+        "count",
+        "delay",
+        "dist",
+        "distance",
+        "duration",
+        "fare",
+        "fee",
+        "height",
+        "income",
+        "km",
+        "length",
+        "miles",
+        "minutes",
+        "price",
+        "qty",
+        "quantity",
+        "rating",
+        "revenue",
+        "score",
+        "seconds",
+        "size",
+        "speed",
+        "temperature",
+        "total",
+        "units",
+        "value",
+        "volume",
+        "weight",
+        "width",
+    ]
+)
 
 
 @dataclass(frozen=True)
@@ -46,6 +87,7 @@ def choose_groupings(history: History, examples: Examples, columns: Sequence[str
     keys.sort(
         key=lambda it: (not _IDENTIFIER.search(it), not _is_text(history, it), -len(history.categories(it)))
     )
+    keys = [it for it in keys if not _is_measurement(history, examples, it, keys[:KEYS_MAX])]
     return with_pairs(history, examples, [(it,) for it in keys[:KEYS_MAX]])
 
 
@@ -99,6 +141,23 @@ def _can_be_key(history: History, column: str) -> bool:
     if _is_text(history, column):
         return all(len(it.encode()) <= _KEY_BYTES_MAX for it in history.categories(column))
     return bool(pa.types.is_int64(history.table[column].type))
+
+
+def _is_measurement(history: History, examples: Examples, column: str, keys: Sequence[str]) -> bool:
+    """Whether an integer is named as a quantity, or only restates a pair of keys, like a route's length."""
+    if _is_text(history, column) or _IDENTIFIER.search(column):
+        return False
+    words = _WORD.findall(column)
+    if words and words[-1].lower() in _MEASUREMENT_WORDS:
+        return True
+    certain = [it for it in keys if _is_text(history, it) or _IDENTIFIER.search(it)]
+    own = _count(history, examples, (column,))
+    for pair in combinations(certain, 2):
+        pairs = _count(history, examples, pair)
+        is_finer = own > 1.1 * max(_count(history, examples, (it,)) for it in pair)
+        if is_finer and own > pairs / 2 and _count(history, examples, (*pair, column)) <= 1.05 * pairs:
+            return True
+    return False
 
 
 def _count(history: History, examples: Examples, keys: tuple[str, ...]) -> int:

@@ -31,6 +31,8 @@ from .windows import LIFETIME
 if TYPE_CHECKING:
     from ..expressions.events import Events
 
+_COMPUTED_FEATURES_VERSION = 5
+
 
 def suggest(
     events: Events,
@@ -81,6 +83,7 @@ def suggest(
         if max_window == LIFETIME
         else format_duration(duration_micros("max_window", max_window)),
         max_features=plain(max_features),
+        has_computed_features=Catalog(events.client).cluster_version >= _COMPUTED_FEATURES_VERSION,
     )
     try:
         history = run(events.client, read_history(events.name, options, budget))

@@ -16,6 +16,8 @@ from .windows import LIFETIME
 WINDOWS = ("5m", "15m", "1h", "3h", "12h", "1d", "3d", "7d", "14d", "30d", "90d", "365d")
 _FUNCTIONS = ("mean", "sum", "max", "min", "last")
 _COLUMN_PAIRS_MAX = 100
+_ROW_COUNTS = (3, 5, 10, 20)
+_PRODUCTS_MAX = 6
 
 
 def window_lengths(span_micros: int, longest: str) -> list[str]:
@@ -33,8 +35,13 @@ def window_lengths(span_micros: int, longest: str) -> list[str]:
 class Space:
     """Proposes candidates over the columns' roles."""
 
-    def __init__(self, roles: Roles, windows: list[str], evaluator: Evaluator) -> None:
+    def __init__(
+        self, roles: Roles, windows: list[str], evaluator: Evaluator, *, has_computed_features: bool = True
+    ) -> None:
         self._roles, self._windows, self._evaluator = roles, windows, evaluator
+        self._products = list(islice(combinations(roles.amounts, 2), _PRODUCTS_MAX * has_computed_features))
+        # The latest values may be of any age.
+        self._row_counts = _ROW_COUNTS if has_computed_features and windows[-1] == LIFETIME else ()
 
     def seeds(self) -> Iterator[Candidate]:
         """The first candidates. The most common kinds come first, in case the time runs out."""
@@ -50,22 +57,25 @@ class Space:
         """The candidate with another window, function or operator."""
         if isinstance(candidate, Window) and not candidate.function.startswith("time_since"):
             yield from self._window_variants(candidate)
-            if candidate.window != self._windows[-1] and candidate.function in ("count", "sum", "mean"):
-                yield Contrast(candidate, "/", replace(candidate, window=self._windows[-1]))
+            longest = replace(candidate, window=self._windows[-1], last=None)
+            if candidate != longest and candidate.function in ("count", "sum", "mean"):
+                yield Contrast(candidate, "/", longest)
         elif isinstance(candidate, Contrast):
             left, right = candidate.left, candidate.right
             yield from (left, right, Contrast(left, "-" if candidate.operator == "/" else "/", right))
             if isinstance(left, Window) and isinstance(right, Window):
                 for window in self._windows:
-                    other = replace(right, window=window) if left.window == right.window else right
-                    yield replace(candidate, left=replace(left, window=window), right=other)
+                    is_same_span = (left.window, left.last) == (right.window, right.last)
+                    other = replace(right, window=window) if is_same_span else right
+                    yield replace(candidate, left=replace(left, window=window, last=None), right=other)
             elif isinstance(right, Window):
                 yield from (replace(candidate, right=it) for it in self._window_variants(right))
 
     def _window_variants(self, seed: Window) -> Iterator[Window]:
-        yield from (replace(seed, window=it) for it in self._windows)
+        yield from (replace(seed, window=it, last=None) for it in self._windows)
         if seed.function in _FUNCTIONS:
-            yield from (replace(seed, function=it) for it in _FUNCTIONS)
+            yield from (replace(seed, function=it, last=None) for it in _FUNCTIONS)
+            yield from (replace(seed, function="mean", window=LIFETIME, last=it) for it in self._row_counts)
 
     def _seeds_of(self, keys: tuple[str, ...]) -> Iterator[Candidate]:
         roles, longest = self._roles, self._windows[-1]
@@ -97,6 +107,9 @@ class Space:
                 yield Contrast(Own(column), "/", usual)
             yield from (usual, Window(keys, "sum", recent, column))
         yield from (Window(keys, "n_unique", recent, it) for it in roles.categories if it not in keys)
+        for column, factor in self._products:
+            if column not in keys and factor not in keys:
+                yield Window(keys, "sum", recent, column, factor=factor)
 
     def _recent(self, keys: tuple[str, ...]) -> str:
         """A short window that often has several events."""

@@ -12,7 +12,7 @@ from typing import NamedTuple
 import numpy as np
 
 from ..values.durations import duration_micros
-from .arrays import Floats, Integers
+from .arrays import Floats, Integers, Mask
 from .history import History
 
 LIFETIME = "lifetime"
@@ -23,6 +23,8 @@ DAY = 24 * HOUR
 _DISTINCT_MAX = 1_024
 # A view rejects larger values in an aggregated column.
 _MAGNITUDE_MAX = 1e290
+# The versions to look through for an example's latest values. Late and replaced ones are passed over.
+_LOOKBACK_MAX = 200
 
 
 class NotReproducibleError(Exception):
@@ -61,9 +63,7 @@ class Windows:
         """Applies a function to the non-null `values` of the versions, or to all versions."""
         ranges = self._ranges(window)
         if values is not None:
-            values = values.take(ranges.rows)
-            if len(present := np.flatnonzero(~np.isnan(values))) < len(values):
-                ranges, values = _Ranges(*(each.take(present) for each in ranges)), values.take(present)
+            ranges, values = _with_values(ranges, values)
         if function in ("time_since_last", "time_since_first"):
             sign = 1.0 if function == "time_since_last" else -1.0
             times = sign * self._max(ranges, sign * self._history.time[ranges.rows])
@@ -71,6 +71,39 @@ class Windows:
         if function == "count" or values is None:
             return self._total(ranges)
         return self._of_values(function, ranges, values)
+
+    def mean_of_latest(self, count: int, values: Floats) -> Floats:
+        """The mean of the latest non-null values. All examples step back through the versions together."""
+        ranges, values = _with_values(self._lifetime, values)
+        may_split_tie = self._ties(ranges, values)
+        # The newest version before each example, and the oldest version of its entity.
+        occurred = self._first_after(ranges.rows, self._history.time[ranges.rows])
+        positions = np.arange(self._size)
+        cursors = np.searchsorted(occurred, positions, "right") - 1
+        bases = self._places - self._places % (len(self._times) + 1)
+        oldest = np.searchsorted(self._bases[ranges.rows], bases)
+        sums, counts = np.zeros(self._size + 1), np.zeros(self._size + 1)
+        for _ in range(_LOOKBACK_MAX):
+            positions = positions[(cursors[positions] >= oldest[positions]) & (counts[positions] < count)]
+            if not len(positions):
+                return self._by_example(sums / np.where(counts > 0, counts, np.nan))
+            versions = cursors[positions]
+            is_seen = (ranges.start[versions] <= positions) & (positions < ranges.end[versions])
+            sums[positions] += np.where(is_seen, values[versions], 0)
+            counts[positions] += is_seen
+            if may_split_tie[versions[counts[positions] == count]].any():
+                break
+            cursors[positions] -= 1
+        raise NotReproducibleError
+
+    def _ties(self, ranges: _Ranges, values: Floats) -> Mask:
+        """Marks the versions of an entity that share both their times, but not their value."""
+        is_tied = np.ones(max(len(values) - 1, 0), bool)
+        for each in (self._bases, self._history.time, self._history.created):
+            is_tied &= np.diff(each[ranges.rows]) == 0
+        ties = np.append(0, np.cumsum(~is_tied))
+        # A node orders such versions by a hash of their event IDs.
+        return np.isin(ties, ties[1:][is_tied & (values[1:] != values[:-1])])
 
     def _of_values(self, function: str, ranges: _Ranges, values: Floats) -> Floats:
         if function == "mean":
@@ -127,11 +160,7 @@ class Windows:
         return self._by_example(np.where(np.isinf(blocks[0]), np.nan, blocks[0]))
 
     def _last(self, ranges: _Ranges, values: Floats) -> Floats:
-        is_ambiguous = values[1:] != values[:-1]
-        for each in (self._bases, self._history.time, self._history.created):
-            is_ambiguous &= np.diff(each[ranges.rows]) == 0
-        # A node breaks such ties by the order in which its view received the events.
-        if is_ambiguous.any():
+        if self._ties(ranges, values).any():
             raise NotReproducibleError
         newest = self._max(ranges, np.arange(len(values), dtype=np.float64))
         return np.append(values, np.nan)[np.nan_to_num(newest, nan=-1).astype(np.int64)]
@@ -151,6 +180,15 @@ class Windows:
 def can_aggregate(values: Floats) -> bool:
     """Whether a view accepts these values in an aggregated column."""
     return not (np.abs(values) > _MAGNITUDE_MAX).any()
+
+
+def _with_values(ranges: _Ranges, values: Floats) -> tuple[_Ranges, Floats]:
+    """The ranges of the versions whose value is not null, and those values."""
+    values = values.take(ranges.rows)
+    present = np.flatnonzero(~np.isnan(values))
+    if len(present) == len(values):
+        return ranges, values
+    return _Ranges(*(each.take(present) for each in ranges)), values.take(present)
 
 
 def _nonempty(rows: Integers, start: Integers, end: Integers) -> _Ranges:
