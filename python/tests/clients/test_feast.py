@@ -150,7 +150,7 @@ def test_a_repository_becomes_definitions_and_omissions_are_reported(
     output = shell.run(import_command.replace("path/to", "rides") + " 2>&1")
     for omitted in (
         "`driver_profile`",
-        "on-demand view `transformed_conv_rate`",
+        "`driver_activity_v2` has its stored features, and `driver_activity_v2_on_demand` also",
         "label view",
         "data source",
     ):
@@ -160,3 +160,34 @@ def test_a_repository_becomes_definitions_and_omissions_are_reported(
     client.push("driver_hourly_stats", rows, event_time="2026-03-01")
     result = client.features("driver_activity_v2", {"driver_id": [1]}, as_of="2026-03-01T12:00:00Z")
     assert result["driver_hourly_stats__avg_daily_trips"].to_pylist() == [3]
+    request = {"driver_id": [1], "val_to_add": [2], "val_to_add_2": [-1]}
+    for service in ("transformed_conv_rate", "driver_activity_v2_on_demand"):
+        [row] = client.features(service, request, as_of="2026-03-01T12:00:00Z").to_pylist()
+        assert (row["conv_rate_plus_val1"], row["conv_rate_plus_val2"]) == (2.5, -0.5)
+
+
+def test_plain_on_demand_views_return_the_values_of_feast(feast_python, client, tmp_path):
+    (tmp_path / "feature_store.yaml").write_text(
+        "project: shop\nprovider: local\nregistry: registry.db\nentity_key_serialization_version: 3\n"
+    )
+    (tmp_path / "views.py").write_text((SCRIPTS / "feast_on_demand.py").read_text())
+    expected = json.loads(run([feast_python, "views.py"], tmp_path).stdout.splitlines()[-1])
+
+    imported = run([feast_python, "-m", "covey.feast", "import", ".", "--to", "out.yaml"], tmp_path)
+    client.apply(tmp_path / "out.yaml")
+    client.push("shopper_stats", expected["stored"], event_time="2026-03-01")
+
+    assert set(expected["results"]) == {"in_pandas", "in_lists", "per_row"}
+    for service, columns in expected["results"].items():
+        result = client.features(service, expected["request"], as_of="2026-03-01T12:00:00Z")
+        for name, values in columns.items():
+            assert result[name].to_pylist() == pytest.approx(values), name
+    for view, reason in {
+        "across_rows": "`inputs['amount'].mean()` is not a plain expression",
+        "with_clock": "`datetime.now` is not a plain expression",
+        # SQL divides integers as floats, which cannot hold every quotient.
+        "rounded_quotient": "`inputs['visits'] // 3` is not a plain expression",
+        "through_infinity": "`is_large` is True in Python, but would be False in SQL",
+    }.items():
+        [line] = [it for it in imported.stderr.splitlines() if f"on-demand view `{view}`" in it]
+        assert reason in line

@@ -45,6 +45,8 @@ def main() -> int:
         sys.stdout.write(output)
     for omission in translation.omissions:
         sys.stderr.write(f"not translated: {printable(str(omission))}\n")
+    for note in translation.notes:
+        sys.stderr.write(f"note: {printable(note)}\n")
     return 0
 
 

@@ -6,13 +6,17 @@ Invariant: anything without a Covey equivalent is reported with a reason, never 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from datetime import timedelta
 from typing import Any
 
 from feast.feature_view import DUMMY_ENTITY_NAME
 
+from .checking import Checker
 from .declaring import FUTURE_TOLERANCE_HOURS, covey_name, entity_of, origin
+from .functions import UntranslatableError
+from .on_demand import OnDemandFeature, translate_view
+from .selections import ServiceFeatures, selection
 from .values import data_type, is_native
 
 # A definition as a YAML document.
@@ -34,14 +38,18 @@ _UNITS = (("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1))
 class Translation:
     """A repository's translated definitions, and the items that could not be translated."""
 
-    def __init__(self, store_project: str | None = None) -> None:
+    def __init__(self, store_project: str | None = None, service_names: Iterable[str] = ()) -> None:
+        self._service_names = set(service_names)
         # Set if the project uses Covey's online store, which must be able to keep writing to the views.
         self._store_project = store_project
         self.documents: list[Document] = []
         # Omitted items, each with its reason.
         self.omissions: list[str] = []
-        # The Covey features of each translated view.
-        self._features: dict[str, list[str]] = {}
+        # Items that were translated under another name.
+        self.notes: list[str] = []
+        # The Covey features of each translated view, with their types.
+        self._features: dict[str, dict[str, str]] = {}
+        self._on_demand: dict[str, dict[str, OnDemandFeature]] = {}
         self._entities: dict[str, Document] = {}
 
     def _unsupported(self, subject: str, reason: str) -> None:
@@ -66,7 +74,7 @@ class Translation:
             document["future_tolerance"] = f"{FUTURE_TOLERANCE_HOURS}h"
         document["columns"] = columns
         encoded = {field.name for field in view.features if not is_native(field.dtype.to_value_type())}
-        features = [column["name"] for column in columns if column["name"] not in encoded]
+        features = {column["name"]: column["type"] for column in columns if column["name"] not in encoded}
         aggregates = list(self._aggregates(subject, view, set(features)))
         if aggregates:
             document["aggregates"] = aggregates
@@ -140,36 +148,82 @@ class Translation:
         if not _is_valid_name(service.name):
             return self._unsupported(subject, _INVALID_NAME)
         selections = []
+        computed = []
         for projection in service.feature_view_projections:
-            declared = self._features.get(projection.name)
-            if declared is None:
-                self._unsupported(subject, f"it omits `{projection.name}`, which is not translated")
-                continue
-            requested = [field.name for field in projection.features]
-            existing = [name for name in requested if name in declared]
-            if len(existing) < len(requested):
-                missing = ", ".join(f"`{name}`" for name in requested if name not in declared)
-                self._unsupported(subject, f"it omits {missing} of `{projection.name}`")
-            if existing:
-                selections.append(_selection(projection, existing))
-        if not selections:
-            return self._unsupported(subject, "no feature is left, so there is nothing to declare")
-        document = {
-            "kind": "FeatureService",
-            "name": service.name,
-            **_metadata(service),
-            "views": selections,
-        }
-        self.documents.append(document)
+            if features := self._on_demand.get(projection.name):
+                computed += [(it.name, features[it.name]) for it in projection.features]
+            elif existing := self._translated_features(subject, projection):
+                selections.append(selection(projection, existing))
+        if selections:
+            document = {"kind": "FeatureService", "name": service.name, **_metadata(service)}
+            self.documents.append(document | {"views": selections})
+        elif not computed:
+            self._unsupported(subject, "no feature is left, so there is nothing to declare")
+        if computed:
+            self._service_with_on_demand(service, selections, computed)
         return None
 
-    def on_demand_view(self, view: Any) -> None:
-        """Reports an on-demand feature view as untranslated."""
-        reason = (
-            "its features are computed at request time, by Python code that runs in Feast only; compute "
-            "them where the request is made, and list them under `request` of the feature service"
-        )
-        self._unsupported(f"on-demand view `{view.name}`", reason)
+    def _translated_features(self, subject: str, projection: Any) -> list[str]:
+        """The features of a projection that Covey has. Reports the others."""
+        declared = self._features.get(projection.name)
+        if declared is None:
+            self._unsupported(subject, f"it omits `{projection.name}`, which is not translated")
+            return []
+        requested = [field.name for field in projection.features]
+        if missing := ", ".join(f"`{name}`" for name in requested if name not in declared):
+            self._unsupported(subject, f"it omits {missing} of `{projection.name}`")
+        return [name for name in requested if name in declared]
+
+    def _service_with_on_demand(
+        self, service: Any, stored: list[Document], computed: list[tuple[str, OnDemandFeature]]
+    ) -> None:
+        """Declares a second service, so that the stored features stay readable without request features."""
+        subject = f"feature service `{service.name}`"
+        name = f"{service.name}_on_demand" if stored else service.name
+        try:
+            self._computed_service(name, service, stored, computed)
+        except UntranslatableError as error:
+            self._unsupported(subject, f"it omits its on-demand features: {error}")
+            return
+        if stored:
+            self.notes.append(f"{subject} has its stored features, and `{name}` also its on-demand ones")
+
+    def on_demand_view(self, view: Any, checker: Checker) -> None:
+        """Translates an on-demand view to a feature service of its name, if it is a plain expression."""
+        try:
+            features = translate_view(view, self._features, checker)
+            if view.name in self._service_names:
+                raise UntranslatableError("a feature service has its name")
+            self._computed_service(view.name, view, [], features.items())
+        except UntranslatableError as error:
+            next_step = (
+                "write its features as `transformations` of the feature service, or compute them where the "
+                "request is made and list them under `request`"
+            )
+            self._unsupported(f"on-demand view `{view.name}`", f"{error}; {next_step}")
+        else:
+            self._on_demand[view.name] = features
+
+    def _computed_service(
+        self,
+        name: str,
+        origin: Any,
+        stored: list[Document],
+        computed: Iterable[tuple[str, OnDemandFeature]],
+    ) -> None:
+        """Declares a service with stored features, transformations and the inputs of those."""
+        if not _is_valid_name(name):
+            raise UntranslatableError(_INVALID_NAME)
+        if name != origin.name and name in self._service_names | self._on_demand.keys():
+            raise UntranslatableError(f"another object has the name `{name}`")
+        features = ServiceFeatures(stored)
+        for title, feature in computed:
+            features.add(title, feature)
+        for title in (*features.request, *features.transformations):
+            if not _is_valid_name(title):
+                raise UntranslatableError(f"it has the feature `{title}`; {_INVALID_NAME}")
+        fields = features.fields(key["name"] for it in self._entities.values() for key in it["join_keys"])
+        self.documents.append({"kind": "FeatureService", "name": name, **_metadata(origin), **fields})
 
     def entities(self, entities: Iterable[Any]) -> None:
         """Reports entities that no view uses, and moves the others to the front."""
@@ -209,16 +263,6 @@ def _metadata(definition: Any) -> Document:
     return {name: text for name, text in metadata.items() if text}
 
 
-def _selection(projection: Any, features: list[str]) -> Document:
-    """Translates a view projection, including any alias and join key mapping."""
-    selection: Document = {"view": projection.name, "features": features}
-    if projection.name_alias:
-        selection["as"] = projection.name_alias
-    if projection.join_key_map:
-        selection["keys"] = dict(projection.join_key_map)
-    return selection
-
-
 def format_duration(duration: timedelta) -> str:
     """Formats a duration in the largest unit that divides it."""
     seconds = int(duration.total_seconds())
@@ -231,15 +275,15 @@ def translate_repository(contents: Any, config: Any) -> Translation:
     # The raw settings are used because `online_store` imports the store's driver, which may not be installed.
     store = config.online_config
     uses_store = isinstance(store, dict) and str(store.get("type")).endswith(".CoveyOnlineStore")
-    translation = Translation(config.project if uses_store else None)
-    steps: list[tuple[Callable[[Any], None], Iterable[Any]]] = [
-        (translation.view, [*contents.feature_views, *contents.stream_feature_views]),
-        (translation.on_demand_view, contents.on_demand_feature_views),
-        (translation.service, contents.feature_services),
-    ]
-    for translate, objects in steps:
-        for definition in objects:
-            translate(definition)
+    service_names = [it.name for it in contents.feature_services]
+    translation = Translation(config.project if uses_store else None, service_names)
+    for view in (*contents.feature_views, *contents.stream_feature_views):
+        translation.view(view)
+    with Checker() as checker:
+        for view in contents.on_demand_feature_views:
+            translation.on_demand_view(view, checker)
+    for service in contents.feature_services:
+        translation.service(service)
     translation.entities(contents.entities)
     translation.unsupported_objects(
         "label view",
