@@ -4,8 +4,8 @@
 //!
 //! Invariants: no existing object changes; erased entities do not return; after an error, what was created is deleted.
 
-mod computed;
 mod interrupt;
+mod marks;
 mod models;
 mod rows;
 mod suppression;
@@ -279,7 +279,7 @@ impl Origin<'_> {
                     "its membership in stream `{}`",
                     std::mem::take(&mut definition.stream)
                 ));
-                for window in computed::detach(&mut definition, &view.definition) {
+                for window in marks::detach(&mut definition, &view.definition, self.catalog.lineage()) {
                     report
                         .left_out
                         .push(format!("window `{window}`, which a PII mark would not mask"));

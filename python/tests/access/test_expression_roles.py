@@ -234,8 +234,8 @@ def test_a_computed_value_inherits_the_marks_of_its_inputs(clients):
 @pytest.mark.filterwarnings("ignore:.*is masked for you", "ignore:.*null")
 def test_a_later_mark_covers_computed_columns_also_in_a_restored_view(clients, callers, tmp_path):
     admin, engineer = clients["admin"], clients["engineer"]
-    rows = logins().assign(id=range(200))
-    events = admin.events("signups", rows, id="id", time="ts")
+    rows = logins()
+    events = admin.events("signups", rows, id=["email", "attempt"], time="ts")
     device, email = events.by("device"), events["email"]
     is_first = 1 / covey.when(email.starts_with("user1"), 1, 0)
     features = [device[email.upper()].last("1d"), device[is_first].count("1d"), device["tries"].sum("1d")]

@@ -181,12 +181,14 @@ def test_plain_on_demand_views_return_the_values_of_feast(feast_python, client, 
     for service, columns in expected["results"].items():
         result = client.features(service, expected["request"], as_of="2026-03-01T12:00:00Z")
         for name, values in columns.items():
-            assert result[name].to_pylist() == pytest.approx(values), name
+            is_float = isinstance(values[0], float)
+            assert result[name].to_pylist() == (pytest.approx(values) if is_float else values), name
     for view, reason in {
         "across_rows": "`inputs['amount'].mean()` is not a plain expression",
-        "with_clock": "`datetime.now` is not a plain expression",
+        "with_clock": "`pd.Timestamp.now` is not a plain expression",
         # SQL divides integers as floats, which cannot hold every quotient.
         "rounded_quotient": "`inputs['visits'] // 3` is not a plain expression",
+        "at_a_rare_zero": "`is_high` tests or limits a quotient or logarithm",
         "through_infinity": "`is_large` is True in Python, but would be False in SQL",
     }.items():
         [line] = [it for it in imported.stderr.splitlines() if f"on-demand view `{view}`" in it]

@@ -377,7 +377,7 @@ class GroupColumn(Guided):
         offset: Duration | None = None,
         step: Duration | None = None,
     ) -> Window:
-        """The sum, in which a value's weight halves with each `half_life`, by default over 30 or more."""
+        """The sum, in which a value's weight halves with each `half_life`, by default over about 30."""
         return self._decayed("decayed_sum", half_life, window, offset, step)
 
     @checked

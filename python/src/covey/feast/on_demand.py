@@ -9,6 +9,7 @@ from typing import Any
 from ..expressions.expression import INTEGERS, Expression, Variable, walk
 from .checking import Checker, to_sql
 from .functions import UntranslatableError, read_function
+from .operations import hides_infinity
 from .values import data_type, is_native
 
 
@@ -48,6 +49,9 @@ def translate_view(
     results = read_function(view.feature_transformation.udf, variables | full_names, has_lists=has_lists)
     outputs = {it.name: _as_declared(it, results) for it in view.features}
     checker.check(view, variables, outputs)
+    # Sample rows may miss the value that makes a divisor zero. Python's own numbers raise an exception there.
+    for name in (name for name, it in outputs.items() if view.mode == "pandas" and hides_infinity(it)):
+        raise UntranslatableError(f"`{name}` tests or limits a quotient or logarithm, which may be infinite")
     features = {}
     for name, node in outputs.items():
         read = dict.fromkeys(it.name for it in walk(node) if isinstance(it, Variable))

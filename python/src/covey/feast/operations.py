@@ -6,13 +6,41 @@ import ast
 import math
 import operator
 from collections.abc import Callable
+from functools import reduce
 from typing import Any
 
 import numpy as np
 
-from ..expressions.expression import INTEGERS, Expression, Operation, expression, require, when
+from ..expressions.expression import (
+    INTEGERS,
+    Constant,
+    Expression,
+    Operation,
+    expression,
+    require,
+    walk,
+    when,
+)
 
 Function = Callable[..., Expression]
+
+_FACTORS_MAX = 4
+# The operations whose result is infinite or NaN if an operand is.
+_KEEPS_INFINITY = (
+    "+",
+    "-",
+    "*",
+    "abs",
+    "negated",
+    "sqrt",
+    "log",
+    "log2",
+    "log10",
+    "sin",
+    "cos",
+    "floor",
+    "ceil",
+)
 
 
 def _number(value: object) -> Expression:
@@ -38,6 +66,15 @@ def _remainder(left: Expression, right: Expression) -> Expression:
     return when((remainder != 0) & ((remainder < 0) != (right < 0)), remainder + right, remainder)
 
 
+def _power(base: Expression, exponent: Expression) -> Expression:
+    """SQL's `power` is a float, which cannot hold every integer."""
+    if base.type not in INTEGERS or exponent.type not in INTEGERS:
+        return base**exponent
+    if not isinstance(exponent, Constant) or not 1 <= int(exponent.sql) <= _FACTORS_MAX:
+        raise TypeError(exponent)
+    return reduce(operator.mul, [base] * int(exponent.sql))
+
+
 def _rounding(function: Function) -> Function:
     """An integer stays as it is, because a float cannot hold every one."""
     return lambda value: value if expression(value).type in INTEGERS else function(expression(value))
@@ -48,6 +85,25 @@ def _comparison(function: Function) -> Function:
     return lambda left, right: function(expression(left), right).fill_null(function is operator.ne)
 
 
+def hides_infinity(node: Expression) -> bool:
+    """Whether a value that can be infinite in pandas, and is null in SQL, can yield a finite result."""
+    if not isinstance(node, Operation):
+        return False
+    absorbing = node.operands[1:] if node.operator == "/" else node.operands
+    if node.operator not in _KEEPS_INFINITY and any(map(_can_be_infinite, absorbing)):
+        return True
+    return any(map(hides_infinity, node.operands))
+
+
+def _can_be_infinite(node: Expression) -> bool:
+    for each in (it for it in walk(node) if isinstance(it, Operation)):
+        if each.operator in ("log", "log2", "log10"):
+            return True
+        if each.operator == "/" and not isinstance(each.operands[1], Constant):
+            return True
+    return False
+
+
 def _is_in(value: Expression, options: Any) -> Expression:
     return value.is_in(options).fill_null(False)
 
@@ -55,7 +111,7 @@ def _is_in(value: Expression, options: Any) -> Expression:
 def _convert(value: object, kind: object) -> Expression:
     if kind in (float, np.float64, "float", "float64"):
         return _number(value) * 1.0
-    if kind in (int, np.int64, np.int32, "int", "int64", "int32"):
+    if kind in (int, np.int64, "int", "int64"):
         number = _number(value)
         return (
             number
@@ -78,7 +134,7 @@ OPERATORS: dict[type[ast.AST], Function] = {
     ast.Sub: _arithmetic(operator.sub),
     ast.Mult: _arithmetic(operator.mul),
     ast.Div: _arithmetic(operator.truediv),
-    ast.Pow: _arithmetic(operator.pow),
+    ast.Pow: _arithmetic(_power),
     ast.Mod: _arithmetic(_remainder),
     ast.BitAnd: _with_expressions(operator.and_),
     ast.BitOr: _with_expressions(operator.or_),

@@ -277,8 +277,11 @@ def translate_repository(contents: Any, config: Any) -> Translation:
     uses_store = isinstance(store, dict) and str(store.get("type")).endswith(".CoveyOnlineStore")
     service_names = [it.name for it in contents.feature_services]
     translation = Translation(config.project if uses_store else None, service_names)
+    # An alias from `with_name` is listed as another view with the same name.
+    views: dict[str, Any] = {}
     for view in (*contents.feature_views, *contents.stream_feature_views):
-        translation.view(view)
+        if views.setdefault(view.name, view) is view:
+            translation.view(view)
     with Checker() as checker:
         for view in contents.on_demand_feature_views:
             translation.on_demand_view(view, checker)

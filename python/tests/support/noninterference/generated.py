@@ -83,6 +83,8 @@ def _serve(events: covey.Events, rows: Rows, *joined: covey.Expression) -> None:
     card = events.by("card")
     public = [events["amount"], card.count("7d"), card["amount"].last("7d"), card["fraud"].mean("30d")]
     masked = [events["debt"], card["debt"].sum("7d")]
+    if events.name == ORDERS:
+        masked += _computed(events)
     # `EVENTS_full` has the secrets. The model does not read them, so its predictions are public.
     events.training_set([*public, *masked, *joined], label="fraud", name=f"{events.name}_full")
     model = events.training_set(public, label="fraud").train(**BOOSTING)
@@ -95,6 +97,19 @@ def _serve(events: covey.Events, rows: Rows, *joined: covey.Expression) -> None:
     endpoint.drift()
     # The leak check of `SurveyExamples` reports the ID of a changed event.
     events.update([{key: rows[7][key] for key in ids} | {"amount": 50.0}], time=day(19))
+
+
+def _computed(events: covey.Events) -> list[covey.Expression]:
+    """Windows that reach a secret through a computed column or filter, or by row count."""
+    card, debt = events.by("card"), events["debt"]
+    return [
+        card[debt * events["amount"]].sum("7d"),
+        card[events["phone"].upper()].last("7d"),
+        card[1 / (debt // 2 % 2)].count("7d"),
+        card.where((debt > events["amount"]) | debt.is_null()).count("7d"),
+        card["debt"].mean("30d", last=2),
+        card["debt"].decayed_sum("1d"),
+    ]
 
 
 def _add_a_dead_letter(admin: Actor, client: covey.Client, row: dict[str, object]) -> None:

@@ -2,7 +2,6 @@
 
 import json
 import math
-from datetime import datetime, timezone
 from typing import Any
 
 import numpy as np
@@ -25,6 +24,7 @@ stats = FeatureView(
     ],
     source=FileSource(name="shopper_file", path="stats.parquet", timestamp_field="at"),
 )
+seller = stats.with_name("seller").with_join_key_map({"shopper_id": "seller_id"})
 payment = RequestSource(
     name="payment", schema=[Field(name="amount", dtype=Float64), Field(name="country", dtype=String)]
 )
@@ -49,9 +49,10 @@ def in_pandas(inputs: pd.DataFrame) -> pd.DataFrame:
     return result
 
 
-@view("python", total=Float64)
+@view("python", total=Float64, square=Int64)
 def in_lists(inputs: dict[str, Any]) -> dict[str, Any]:
-    return {"total": [max(a, 0) + b for a, b in zip(inputs["amount"], inputs["spent"], strict=True)]}
+    totals = [max(a, 0) + b for a, b in zip(inputs["amount"], inputs["spent"], strict=True)]
+    return {"total": totals, "square": [(it + 99_999_998) ** 2 for it in inputs["visits"]]}
 
 
 @view("python", singleton=True, risk=Float64, is_small=Bool)
@@ -67,12 +68,17 @@ def across_rows(inputs: pd.DataFrame) -> pd.DataFrame:
 
 @view(years=Int64)
 def with_clock(inputs: pd.DataFrame) -> pd.DataFrame:
-    return pd.DataFrame({"years": datetime.now(timezone.utc).year - inputs["visits"]})
+    return pd.DataFrame({"years": pd.Timestamp.now().year - inputs["visits"]})
 
 
 @view(third=Int64)
 def rounded_quotient(inputs: pd.DataFrame) -> pd.DataFrame:
     return pd.DataFrame({"third": inputs["visits"] // 3})
+
+
+@view(is_high=Bool)
+def at_a_rare_zero(inputs: pd.DataFrame) -> pd.DataFrame:
+    return pd.DataFrame({"is_high": inputs["amount"] / (inputs["spent"] * 3 - 2 * 500.5) > 1})
 
 
 @view(is_large=Bool)
