@@ -122,7 +122,12 @@ def _convert(value: object, kind: object) -> Expression:
 
 
 def _between(value: Expression, left: Any, right: Any) -> Expression:
-    return ((value >= left) & (value <= right)).fill_null(False)
+    return ((value >= expression(left)) & (value <= expression(right))).fill_null(False)
+
+
+def _weekday(value: Expression) -> Expression:
+    """Monday is 0 in pandas, and 1 in SQL."""
+    return (value.weekday() + 6) % 7
 
 
 def _with_expressions(function: Callable[..., Any]) -> Function:
@@ -160,8 +165,8 @@ FUNCTIONS: dict[object, Function] = {
     **dict.fromkeys((math.ceil, np.ceil), _rounding(Expression.ceil)),
     abs: _with_expressions(abs),
     np.abs: _with_expressions(abs),
-    max: lambda first, second: np.maximum(expression(first), second),
-    min: lambda first, second: np.minimum(expression(first), second),
+    max: _with_expressions(np.maximum),
+    min: _with_expressions(np.minimum),
     len: lambda value: require("len", value, ("string",)).length(),
     float: lambda value: _convert(value, float),
     int: lambda value: _convert(value, int),
@@ -188,5 +193,6 @@ PROPERTIES: dict[str, Function] = {
     "dt.day": Expression.day,
     "dt.month": Expression.month,
     "dt.year": Expression.year,
-    **dict.fromkeys(("dt.dayofweek", "dt.weekday"), lambda value: (value.weekday() + 6) % 7),
+    "dt.dayofweek": _weekday,
+    "dt.weekday": _weekday,
 }

@@ -23,7 +23,9 @@ class ServiceFeatures:
     """Stored features, to which on-demand features add their inputs."""
 
     def __init__(self, stored: Iterable[dict[str, Any]]) -> None:
-        self._views = {(it["view"], it.get("as")): it | {"features": list(it["features"])} for it in stored}
+        self._views: dict[object, dict[str, Any]] = {}
+        for it in stored:
+            self._views[it["view"], it.get("as")] = it | {"features": list(it["features"])}
         self.request: dict[str, str] = {}
         self.transformations: dict[str, str] = {}
 
