@@ -33,6 +33,8 @@ struct Change<'a> {
     own: OwnTime,
     /// When a declaration just before it had dropped the row.
     dropped_at: Option<Timestamp>,
+    /// The row that another declaration had given the event until then.
+    last_seen: Option<Row>,
     /// The earlier redeclarations, each with the timeline before it.
     earlier: &'a [(Timestamp, Timeline)],
 }
@@ -124,12 +126,15 @@ impl Backdating<'_> {
         // The timeline before each redeclaration.
         let mut earlier: Vec<(Timestamp, Timeline)> = Vec::new();
         let mut dropped_at = None;
+        let mut last_seen = None;
         for (position, &(at, is_redeclared)) in times.iter().enumerate() {
             let version = versions.iter().rfind(|it| it.row.created_time == at);
             let row = version.and_then(|it| update.row_of(it)).cloned();
             if is_redeclared && times.get(position + 1).is_some_and(|next| next.1) {
                 if row.is_none() {
                     dropped_at.get_or_insert(at);
+                } else if dropped_at.is_none() {
+                    last_seen = row;
                 }
                 continue;
             }
@@ -145,6 +150,7 @@ impl Backdating<'_> {
                     at,
                     own,
                     dropped_at: dropped_at.take(),
+                    last_seen: last_seen.take(),
                     earlier: &earlier,
                 };
                 self.extend_back(&mut wanted, row.as_ref(), &change);
@@ -174,7 +180,9 @@ impl Backdating<'_> {
                         continue;
                     }
                     // The table may have changed the row while the source did not select it.
-                    let is_unseen = is_changed && change.dropped_at.is_some() && !former.is_null();
+                    let seen = change.last_seen.as_ref().map(|it| it.value(position));
+                    let is_new = is_changed && !seen.is_some_and(|it| it.same_bits(value));
+                    let is_unseen = is_new && change.dropped_at.is_some() && !former.is_null();
                     if !is_unseen {
                         self.correct(wanted, position, (&before, row), change.at);
                     }
