@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::stream::Field;
 use crate::catalog::transformation::{Formula, Transformation};
+use crate::catalog::window::SQUARED_MAGNITUDE_MAX;
 use crate::catalog::{FeatureView, InstalledView};
 use crate::id::Timestamp;
-use crate::rows::tile::SQUARED_MAGNITUDE_MAX;
 use crate::value::Value;
 
 /// Where a derived view gets a column or join key from, in a row of its stream.

@@ -29,6 +29,8 @@ pub const LIFETIME_MICROS: i64 = 36_500_000 * DAY;
 pub const LIST_LENGTH_MAX: u16 = 100;
 /// The longest decayed window with its step, in half-lives. Tiles depend on it, so it must never change.
 pub const HALF_LIVES_MAX: i64 = 256;
+/// The largest magnitude of a value whose variance is computed. The squares of as many values as a log can hold do not overflow.
+pub const SQUARED_MAGNITUDE_MAX: f64 = 1e140;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
 /// The column of a count of rows. Since cluster version 4.

@@ -1,13 +1,13 @@
 //! Validates a row against its view's schema. Errors name the column and the value.
 
 use crate::catalog::window::Function;
+use crate::catalog::window::SQUARED_MAGNITUDE_MAX;
 use crate::catalog::{Column, FeatureView, InstalledView, Rule};
 use crate::entity::{EntityKey, JoinKey, KeyPart};
 use crate::id::Timestamp;
 use crate::machine::validation::abbreviate;
 use crate::machine::version::{ClusterFeature, ClusterVersion};
 use crate::row::IncomingRow;
-use crate::rows::tile::SQUARED_MAGNITUDE_MAX;
 use crate::value::{DataType, Value};
 
 /// Maximum length of a string join key, in bytes.

@@ -32,7 +32,7 @@ pub use self::layout::Shape;
 pub use self::layout::{Layout, Source};
 pub use self::quantiles::{QUANTILE_EXACT_MAX, QuantileSketch};
 pub use self::recent::Recent;
-pub use self::squares::{SQUARED_MAGNITUDE_MAX, Squares};
+pub use self::squares::Squares;
 pub use self::stored::{MalformedTile, PackedTile, StoredTile};
 
 /// Since cluster version 3, a range gets a tile only once it has this many rows. Fewer are cheaper to read from their block.

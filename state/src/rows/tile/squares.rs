@@ -4,11 +4,9 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::window::SQUARED_MAGNITUDE_MAX;
 use crate::exact_sum::ExactSum;
 
-/// The largest magnitude of a value whose variance is computed. The squares of as many values as a log can hold do not overflow.
-pub const SQUARED_MAGNITUDE_MAX: f64 = 1e140;
-/// Values closer to zero than this count as zero: their squares could not be represented exactly.
 const SQUARED_MAGNITUDE_MIN: f64 = 1e-140;
 
 /// The variance state for one column in a tile.
