@@ -27,7 +27,7 @@ PYTHON_PATHS = [
     (r"^Source\.from$", "Source.address"),
     (r"\.from$", ".since"),
     (r"\.views\.as$", ".views.role"),
-    (r"\.aggregates\.[kn]$", ".aggregates.count"),
+    (r"\.aggregates\.(k|n|last)$", ".aggregates.count"),
     (r"\.(rollout\.limits|replicas\.target)\.", lambda it: f".{it[1].split('.')[0]}."),
     (r"\.(steps|cases|others|fallback)\.(model|alias|version)$", r".\1.member.\2"),
     (r"\.others\.member\.", ".others."),
