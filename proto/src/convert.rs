@@ -5,6 +5,7 @@
 pub mod access;
 mod alerting;
 mod backup;
+mod calendar;
 pub mod cluster;
 mod comparison;
 mod dataset;

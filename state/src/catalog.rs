@@ -5,10 +5,12 @@
 //! pinned an earlier [`revision`] of the service still reads the same values.
 
 pub mod backfill;
+pub mod calendar;
 pub mod completeness;
 pub mod computed;
 pub mod event_roles;
 pub mod evolution;
+pub mod joined;
 pub mod load;
 pub mod revision;
 pub mod rule_features;
@@ -25,6 +27,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::project::local_name;
 use crate::catalog::event_roles::EventDefinition;
 use crate::catalog::evolution::StorageSchema;
+use crate::catalog::joined::JoinedColumn;
 use crate::catalog::load::Loads;
 use crate::catalog::transformation::Transformation;
 use crate::catalog::vector_index::VectorIndex;
@@ -210,6 +213,11 @@ pub struct FeatureView {
     #[cbor(skip_if = "Vec::is_empty")]
     #[serde(skip)]
     pub computed: Vec<Transformation>,
+    /// The lookups of its [joined] columns and join keys, since cluster version 5.
+    #[n(14)]
+    #[cbor(skip_if = "Vec::is_empty")]
+    #[serde(skip)]
+    pub joined: Vec<JoinedColumn>,
 }
 
 /// Whether a view may be used.
@@ -316,6 +324,14 @@ pub struct ViewSelection {
     #[cbor(skip_if = "BTreeMap::is_empty")]
     #[serde(skip)]
     pub keys: BTreeMap<String, String>,
+    /// See [`InstalledView::within`]. Since cluster version 5.
+    #[n(4)]
+    #[serde(skip)]
+    pub tolerance_micros: Option<i64>,
+    /// If a list feature supplies the view's only join key, the position of the element, from 1. Since cluster version 5.
+    #[n(5)]
+    #[serde(skip)]
+    pub element: Option<u32>,
 }
 
 /// A named list of features that a model is trained on and served with.
@@ -353,6 +369,7 @@ impl FeatureService {
             (Feature::ExtendedViews, !transformations.is_empty() || !views.iter().all(ViewSelection::is_legacy)),
             (Feature::ExtendedWindows, transformations.iter().any(|it| it.expression.needs_v3())),
             (Feature::ComputedFeatures, transformations.iter().any(|it| it.expression.needs_v5())),
+            (Feature::ComputedFeatures, views.iter().any(|it| it.tolerance_micros.is_some() || it.element.is_some())),
             (Feature::Lineage, request.iter().any(|it| it.pii)),
             (Feature::Vectors, request.iter().any(|it| it.data_type.is_sequence())),
         ])
@@ -428,11 +445,11 @@ impl FeatureView {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             name: _, description: _, entity: _, columns, ttl_micros: _, future_tolerance_micros: _, aggregates, retention_micros, event_key, indexes,
-            annotations, stream, computed,
+            annotations, stream, computed, joined,
         } = self;
         let version = needs([
             (Feature::Annotations, !annotations.is_empty()),
-            (Feature::ComputedFeatures, !computed.is_empty() || aggregates.iter().any(Aggregate::needs_v5)),
+            (Feature::ComputedFeatures, !computed.is_empty() || !joined.is_empty() || aggregates.iter().any(Aggregate::needs_v5)),
             (Feature::Events, !event_key.is_empty()),
             (Feature::Expiry, retention_micros.is_some()),
             (Feature::ExtendedViews, !aggregates.iter().all(Aggregate::is_legacy)),
@@ -493,7 +510,7 @@ impl FeatureView {
     }
 
     /// The columns that a feature exposes: the column itself, or the aggregated column and the filter columns. A count does not
-    /// expose the aggregated column, unless that is computed. A computed column also exposes its inputs.
+    /// expose the aggregated column, unless that is computed or joined. Such a column also exposes its inputs.
     pub fn exposed_columns<'a>(&'a self, feature: &str) -> impl Iterator<Item = &'a Column> {
         let mut windows = self.aggregates.iter();
         let window = windows.find(|window| window.name() == feature);
@@ -501,7 +518,7 @@ impl FeatureView {
             None => name == feature,
             Some(window) => {
                 // Whether a computed value is null can depend on the values of its inputs.
-                let exposes_input = window.function.exposes_values() || self.computation(name).is_some();
+                let exposes_input = window.function.exposes_values() || self.derives(name);
                 let mut conditions = window.conditions.iter();
                 conditions.any(|condition| condition.column == name) || exposes_input && window.column == name
             }
@@ -510,8 +527,15 @@ impl FeatureView {
             let mut computed = self.computed.iter().map(|it| it.name.as_str());
             computed.any(|it| is_read(it) && self.computes_from(it, name))
         };
+        let is_key = move |name: &str| {
+            let mut joined = self
+                .joined
+                .iter()
+                .filter(|it| it.keys.values().any(|key| key == name));
+            joined.any(|it| is_read(&it.name) || is_input(&it.name))
+        };
         let columns = self.columns.iter();
-        columns.filter(move |column| is_read(&column.name) || is_input(&column.name))
+        columns.filter(move |column| is_read(&column.name) || is_input(&column.name) || is_key(&column.name))
     }
 
     /// The names of all features it yields: its columns, then its aggregates.

@@ -108,21 +108,16 @@ fn unpack_tile(body: &[u8], format: u8) -> Result<Tile, String> {
 
 /// Whether this kind of record can gain fields.
 const fn is_extensible(record: &Record) -> bool {
-    !matches!(
-        record,
+    match record {
+        Record::Event(event) => event.has_extensions(),
         Record::Marker
-            | Record::Number(_)
-            | Record::Time(_)
-            | Record::Tile(_)
-            | Record::DriftFlush(_)
-            | Record::Event(covey_state::rows::event::Event {
-                derived_from: None,
-                uploads: None,
-                notes: None,
-                ..
-            })
-            | Record::Replacement(_)
-    )
+        | Record::Number(_)
+        | Record::Time(_)
+        | Record::Tile(_)
+        | Record::DriftFlush(_)
+        | Record::Replacement(_) => false,
+        _ => true,
+    }
 }
 
 /// Whether a string in the value stored under `key` may equal one of `names`. Both general formats store strings verbatim. It is true
@@ -170,13 +165,17 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
 
 #[cfg(test)]
 mod tests {
+    use covey_state::catalog::stream::Field;
     use covey_state::partial::{Partial, Writer};
     use covey_state::producer::ProducerId;
     use covey_state::row::RowVersion;
+    use covey_state::rows::event::Event;
+    use covey_state::rows::event_rules::SourceRow;
+    use covey_state::rows::joined_values::JoinedValue;
     use covey_state::rows::tile::{Distinct, Frequent};
     use covey_state::value::list::{Element, List};
     use covey_state::value::vector::Vector;
-    use covey_state::{DataType, Row, Value};
+    use covey_state::{DataType, Row, Value, ViewId};
     use proptest::prelude::*;
 
     use super::*;
@@ -194,6 +193,23 @@ mod tests {
             assert!(!may_mention(b"key", &value, &["cards"]));
             value[1] ^= 1;
             assert!(may_mention(b"key", &value, &["cards"]));
+        }
+    }
+
+    #[test]
+    fn an_event_keeps_each_of_its_optional_fields_alone() {
+        let mut sourced = Event::default();
+        sourced.source_row = Some(Box::new(SourceRow::none()));
+        let mut joined = Event::default();
+        joined.joined.keep(&JoinedValue {
+            target: (ViewId::new(1), Field::Key(0)),
+            keys: Vec::new(),
+            event_time: Timestamp::MIN,
+            value: Value::Int64(7),
+        });
+        for record in [Event::default(), sourced, joined].map(Record::from) {
+            let value = encode(b"key", &record, ClusterVersion::CURRENT);
+            assert_eq!(decode(b"key", &value).unwrap(), record);
         }
     }
 

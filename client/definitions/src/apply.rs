@@ -133,11 +133,11 @@ impl Call<'_> {
         {
             return Err(during(&status, "checking that the server supports --atomic"));
         }
-        // A stored stream and its views must be in one request.
+        // A stored stream and its views must be in one request, and so must the views that they join.
         let has_stream = self
             .pending
             .iter()
-            .any(|(_, it)| matches!(it, Object::FeatureView(view) if view.stream == view.name));
+            .any(|(_, it)| matches!(it, Object::FeatureView(view) if view.stream == view.name || !view.joined.is_empty()));
         let size = if atomic || has_stream && kind == Kind::FeatureView {
             self.pending.len()
         } else {

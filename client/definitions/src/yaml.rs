@@ -3,6 +3,7 @@
 //! An error names the file, the document, the line and the field.
 
 mod access;
+mod aggregate;
 mod alert;
 mod catalog;
 mod document;

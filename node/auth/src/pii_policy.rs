@@ -141,14 +141,14 @@ impl PiiPolicy {
         scope.is_some_and(|scope| scope.hides_any(&scope.catalog().event_id_sources(provenance)))
     }
 
-    /// Whether a view's column is computed, or is a generated key of its stream. It inherits the marks of its inputs, and needs none of
+    /// Whether a view's column is computed or joined, or is a generated key of its stream. It inherits the marks of its inputs, and needs none of
     /// its own.
     pub fn inherits_marks(&self, view: &FeatureView, column: &str) -> bool {
         let scope = self.0.as_ref();
         scope.is_some_and(|scope| {
             let catalog = scope.catalog();
             let stored = catalog.views.get(&view.name);
-            if view.computation(column).is_some() {
+            if view.derives(column) {
                 let own =
                     stored.and_then(|it| it.stored().columns.iter().rfind(|it| it.last_name() == column));
                 return own.is_none_or(|it| !it.pii);

@@ -106,7 +106,7 @@ pub fn latest_read(read: &ViewPlan, source: FeatureSource, now: Timestamp) -> Op
     };
     let tolerance = read.view.definition.future_tolerance_micros;
     let end = now.plus_micros(tolerance.max(TOLERANCE_MICROS_MIN));
-    Some(end.plus_micros(read.view.stored().aggregates[position].offset_micros))
+    Some(read.view.stored().aggregates[position].latest_read(end))
 }
 
 /// The features whose windows end in the future as of `at`.

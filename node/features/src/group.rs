@@ -31,6 +31,7 @@ use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
 use covey_state::row::RowVersion;
 use covey_state::rows::history;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::rows::last_copies::{EventCopy, LostEvent};
 use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
 use covey_streams::erased::search::{ErasedPage, ErasedSearch};
@@ -144,8 +145,13 @@ pub enum Reply {
     Moved,
     /// See [`Query::Events`].
     Events(StoredEvents),
-    /// Since cluster version 5, to [`Query::Events`] if there are any [`StoredEvents::lost`].
-    LostEvents(StoredEvents, BTreeMap<usize, LostEvent>, BTreeMap<usize, u128>),
+    /// Since cluster version 5, to [`Query::Events`] if there are any [`StoredEvents::lost`], withheld or joined ones.
+    LostEvents(
+        StoredEvents,
+        BTreeMap<usize, LostEvent>,
+        BTreeMap<usize, u128>,
+        BTreeMap<usize, JoinedValues>,
+    ),
     /// See [`Query::Copies`].
     Copies(Vec<Option<EventCopy>>),
     /// See [`Query::Erased`].
@@ -274,10 +280,11 @@ fn execute_query(
             let mut read = events::read(view, *stream, ids)?;
             let lost = std::mem::take(&mut read.lost);
             let withheld = std::mem::take(&mut read.withheld);
-            if lost.is_empty() && withheld.is_empty() {
+            let joined = std::mem::take(&mut read.joined);
+            if lost.is_empty() && withheld.is_empty() && joined.is_empty() {
                 Reply::Events(read)
             } else {
-                Reply::LostEvents(read, lost, withheld)
+                Reply::LostEvents(read, lost, withheld, joined)
             }
         }
         Query::Copies(id, keys) => Reply::Copies(events::read_copies(view, *id, keys)?),

@@ -11,6 +11,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::metrics::Maintenance;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::{GroupId, Position, Timestamp, ViewId};
 use covey_streams::backfill::{self, Backfill};
 pub use covey_streams::erased::copies::{GroupFilter, ViewErasure};
@@ -35,6 +36,17 @@ pub async fn read_some(
 ) -> Result<Vec<StreamEvent>, Failure> {
     let groups = NodeGroups::new(ctx, caller.clone());
     Ok(covey_streams::read_some(&groups, stream, pending).await?)
+}
+
+/// See [`covey_streams::joins::kept_values`].
+pub async fn kept_values(
+    ctx: &Context,
+    caller: &Caller,
+    stream: &InstalledView,
+    ids: BTreeSet<EntityKey>,
+) -> Result<BTreeMap<EntityKey, JoinedValues>, Failure> {
+    let groups = NodeGroups::new(ctx, caller.clone());
+    Ok(covey_streams::joins::kept_values(&groups, stream, ids).await?)
 }
 
 /// See [`outbox::drain`].

@@ -218,6 +218,7 @@ fn adds_data(command: &Command) -> bool {
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::Backdate(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::Derive(_))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::DeriveAll(_))
+                | Command::Stream(covey_state::rows::derivation::StreamCommand::KeepJoined(..))
                 | Command::Stream(covey_state::rows::derivation::StreamCommand::RepairOrder(..))
                 | Command::StartPipeline { .. }
         )

@@ -47,6 +47,8 @@ pub struct ViewPlan {
     pub keys: Vec<JoinKey>,
     /// Those of its join keys that transformations supply.
     pub computed_keys: Vec<ComputedKey>,
+    /// See [`ViewSelection::element`].
+    pub element: Option<u32>,
     /// Its features, in vector order.
     pub sources: Arc<[FeatureSource]>,
     /// The position of the first of these features in the vector.
@@ -236,8 +238,11 @@ impl ServicePlan {
         };
         let keys: Vec<JoinKey> = view.join_keys.iter().map(key).collect();
         self.views.push(ViewPlan {
-            view: Arc::clone(view),
-            stage: self.stage_after(&keys)?,
+            view: selection
+                .tolerance_micros
+                .map_or_else(|| Arc::clone(view), |it| Arc::new(view.within(it))),
+            stage: self.stage_after(&keys, selection.element)?,
+            element: selection.element,
             keys,
             computed_keys: Vec::new(),
             sources: sources.into(),

@@ -17,6 +17,7 @@ use futures::stream::{StreamExt as _, TryStreamExt as _};
 use tokio::time::Instant;
 
 use crate::groups::{propose, unless_moved};
+use crate::joins::{self, Lookup};
 use crate::projection::COMMAND_BYTES_MAX;
 use crate::{Catalog, Error, Groups, Projection, StreamEvent, read_some};
 
@@ -82,21 +83,24 @@ async fn derive_with(groups: &dyn Groups, catalog: &dyn Catalog, work: &Work<'_>
     else {
         return Ok(derived);
     };
-    let views = catalog
-        .derived_from(stream)
-        .into_iter()
-        .filter(|it| work.views.is_none_or(|ids| ids.contains(&it.id)));
+    let mut views = catalog.derived_from(stream);
+    views.retain(|it| work.views.is_none_or(|ids| ids.contains(&it.id)));
+    let lookups = Lookup::all(catalog, stream, &views)?;
     let projections: Vec<Projection<'_>> = views
+        .iter()
         .map(|view| Projection::new(stream, view))
         .collect::<Result<_, _>>()?;
     let mut pending = if projections.is_empty() { Vec::new() } else { work.ids.to_vec() };
     while !pending.is_empty() {
         let mut events = read_some(groups, stream, &mut pending).await?;
-        derived.read_bytes += events.iter().map(StreamEvent::bytes).sum::<usize>();
         backdate_unrepaired(groups, catalog, stream, &mut events)?;
         // The erasure lists those that survive it in the outbox again.
         let history = catalog.cluster().map(Cluster::history);
         events.retain(|it| it.withheld_in.is_none() || it.withheld_in != history);
+        if !lookups.is_empty() {
+            pending.extend(joins::complete(groups, stream, &lookups, &mut events).await?);
+        }
+        derived.read_bytes += events.iter().map(StreamEvent::bytes).sum::<usize>();
         send(groups, catalog, &projections, &events, work.dropped, &mut derived).await?;
     }
     Ok(derived)

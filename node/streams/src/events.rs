@@ -5,12 +5,14 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::computed::StreamRow;
 use covey_state::entity::EntityKey;
 use covey_state::machine::clock::GroupClock;
 use covey_state::partial::ColumnSet;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::history;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::rows::last_copies::{EventCopy, LostEvent, read_copy};
 use covey_state::value::Value;
 use covey_state::{Fault, GroupId, Key, StateReader, Timestamp, ViewId};
@@ -42,6 +44,9 @@ pub struct StoredEvents {
     /// Likewise, the history in which each [withheld](covey_state::rows::last_copies::Withheld) event is so.
     #[serde(skip)]
     pub withheld: BTreeMap<usize, u128>,
+    /// Likewise, the lookups of the events that have any.
+    #[serde(skip)]
+    pub joined: BTreeMap<usize, JoinedValues>,
 }
 
 /// An event, as its stream had it at one time.
@@ -57,6 +62,7 @@ pub struct StreamEvent {
     pub lost: Option<Box<LostEvent>>,
     /// See [`Event::withheld_in`].
     pub(crate) withheld_in: Option<u128>,
+    pub joined: JoinedValues,
 }
 
 impl StreamEvent {
@@ -68,6 +74,16 @@ impl StreamEvent {
         stored.chain(lost.map(|(at, values)| (*at, values)))
     }
 
+    /// One of its rows, with its lookups.
+    pub(crate) fn row<'a>(&'a self, event_time: Timestamp, values: &'a [Value]) -> StreamRow<'a> {
+        StreamRow {
+            id: &self.id_values,
+            values,
+            event_time,
+            joined: &self.joined,
+        }
+    }
+
     /// Its approximate memory.
     pub(crate) fn bytes(&self) -> usize {
         // The ID is held in two forms.
@@ -77,7 +93,7 @@ impl StreamEvent {
             .chain(&self.id_values)
             .chain(&self.id_values);
         let value_bytes: usize = values.map(|it| size_of::<Value>() + it.content_bytes()).sum();
-        size_of::<Self>() + size_of_val(self.versions.as_slice()) + value_bytes
+        size_of::<Self>() + size_of_val(self.versions.as_slice()) + value_bytes + self.joined.bytes()
     }
 
     /// The row of its last version, if the stream has lost that and could not rebuild it.
@@ -135,6 +151,7 @@ pub async fn read_some(
             events.extend(read.map(|(position, (versions, id))| StreamEvent {
                 lost: reply.lost.remove(&position).map(Box::new),
                 withheld_in: reply.withheld.remove(&position),
+                joined: reply.joined.remove(&position).unwrap_or_default(),
                 id_values: id.0.iter().map(Value::from).collect(),
                 id,
                 time: reply.time,
@@ -152,6 +169,7 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
     let mut events = Vec::new();
     let mut lost = BTreeMap::new();
     let mut withheld = BTreeMap::new();
+    let mut joined = BTreeMap::new();
     let mut bytes = 0;
     'reply: for ids in ids.chunks(LOOKUP_EVENTS) {
         let lookup = |key: &dyn Fn(EntityKey) -> Key| {
@@ -176,6 +194,10 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
             if let Some(history) = event.withheld_in() {
                 withheld.insert(events.len(), history);
             }
+            if !event.joined.is_empty() {
+                bytes += event.joined.bytes();
+                joined.insert(events.len(), event.joined);
+            }
             events.push(versions);
             if bytes >= REPLY_BYTES {
                 break 'reply;
@@ -187,6 +209,7 @@ pub fn read(group: &dyn StateReader, stream: ViewId, ids: &[EntityKey]) -> Resul
         events,
         lost,
         withheld,
+        joined,
     })
 }
 

@@ -11,12 +11,13 @@ use covey_state::rows::derivation::StreamCommand;
 use covey_state::rows::last_copies::EventCopy;
 use covey_state::slot::Span;
 use covey_state::topology::split::SlotTable;
-use covey_state::{Command, GroupId, Key, Position, Record, Rejection, ViewId};
+use covey_state::{Command, GroupId, Key, Position, Record, Rejection, Value, ViewId};
 use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::erased::search::{ErasedPage, ErasedSearch};
 use crate::events::StoredEvents;
+use crate::joins::JoinedRow;
 use crate::{Catalog, Error};
 
 /// A call of [`Groups`]. It ends by the request's deadline.
@@ -81,6 +82,15 @@ pub trait Groups: Send + Sync {
         view: ViewId,
         events: Vec<(EntityKey, EntityKey)>,
     ) -> Call<'_, Vec<Option<EventCopy>>>;
+
+    /// Reads a column of a view linearizably in each group, as a service would as of each row's time, and returns the values in the same
+    /// order. Fails with [`Rejection::Moved`] if a group no longer owns one of its entities.
+    fn read_joined(
+        &self,
+        view: &InstalledView,
+        column: usize,
+        rows: Vec<(GroupId, Vec<JoinedRow>)>,
+    ) -> Call<'_, Vec<Vec<Value>>>;
 
     /// Runs a search linearizably in a group.
     fn find_erased(&self, group: GroupId, search: ErasedSearch) -> Call<'_, ErasedPage>;

@@ -14,6 +14,7 @@ mod error;
 pub mod events;
 pub mod expiry;
 mod groups;
+pub mod joins;
 pub mod outbox;
 mod projection;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use covey_state::catalog::InstalledView;
-use covey_state::catalog::computed::Origin;
+use covey_state::catalog::computed::{Origin, StreamRow};
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::machine::validation::ROWS_MAX;
@@ -29,7 +29,7 @@ pub struct Projection<'a> {
     view: &'a InstalledView,
     keys: Vec<Origin>,
     columns: Vec<Slot>,
-    /// Those of the computed columns.
+    /// Those of the computed and joined columns.
     computed: Vec<Origin>,
     /// The positions of the columns that identify an event.
     event_columns: Vec<usize>,
@@ -109,7 +109,7 @@ impl<'a> Projection<'a> {
         let origin_of = |name: &str| stream.origin_of(view, name).ok_or_else(|| lacks(name));
         let keys = view.join_keys.iter().map(|key| origin_of(&key.name));
         let keys: Vec<Origin> = keys.collect::<Result<_, _>>()?;
-        let mut fields: Vec<Field> = keys.iter().flat_map(Origin::fields).copied().collect();
+        let mut fields: Vec<Field> = keys.iter().flat_map(Origin::fields).collect();
         let mut columns = vec![Slot::Dropped; view.stored().columns.len()];
         let mut computed = Vec::new();
         for (position, column) in view.columns() {
@@ -117,7 +117,7 @@ impl<'a> Projection<'a> {
             fields.extend(origin.fields());
             columns[position] = match origin {
                 Origin::Field(field) => Slot::Field(field),
-                Origin::Computed(..) => {
+                Origin::Computed(..) | Origin::Joined(..) => {
                     computed.push(origin);
                     Slot::Computed(computed.len() - 1)
                 }
@@ -156,11 +156,8 @@ impl<'a> Projection<'a> {
     }
 
     /// The entity that a version of an event belongs to; `None` if a join key is null.
-    pub fn entity(&self, id: &[Value], values: &[Value], event_time: Timestamp) -> Option<EntityKey> {
-        let parts = self
-            .keys
-            .iter()
-            .map(|it| it.value(id, values, event_time).key_part());
+    pub fn entity(&self, row: StreamRow<'_>) -> Option<EntityKey> {
+        let parts = self.keys.iter().map(|it| it.value(row).key_part());
         parts.collect::<Option<_>>().map(EntityKey)
     }
 
@@ -205,7 +202,7 @@ impl<'a> Projection<'a> {
                 .chain(former.get(&event.id).into_iter().flatten().copied())
             {
                 if let Some(events) = self
-                    .entity(&event.id_values, values, event_time)
+                    .entity(event.row(event_time, values))
                     .map(|entity| by_entity.entry(entity).or_default())
                     && events.last().is_none_or(|(last, _)| last.id != event.id)
                 {
@@ -256,7 +253,7 @@ impl<'a> Projection<'a> {
             .unwrap_or_default();
         let has_key = |values: &[Value], event_time: Timestamp| {
             let mut parts = self.keys.iter().zip(key);
-            parts.all(|(origin, part)| *origin.value(id, values, event_time) == *part)
+            parts.all(|(origin, part)| *origin.value(event.row(event_time, values)) == *part)
         };
         let same_time =
             versions.chunk_by(|(one, _), (other, _)| one.row.created_time == other.row.created_time);
@@ -268,7 +265,7 @@ impl<'a> Projection<'a> {
                 computed.extend(
                     self.computed
                         .iter()
-                        .map(|it| it.value(id, values, event_time).into_owned()),
+                        .map(|it| it.value(event.row(event_time, values)).into_owned()),
                 );
             }
             let row = ProjectedRow {

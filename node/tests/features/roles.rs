@@ -54,6 +54,7 @@ fn trades() -> v1::ApplyCatalogRequest {
         features: vec!["amount_sum_1h".to_owned()],
         role: role.to_owned(),
         keys: [("user_id".to_owned(), format!("{role}_id"))].into(),
+        ..v1::ViewSelection::default()
     };
     v1::ApplyCatalogRequest {
         entities: vec![entity("user", "user_id"), entity("trade", "trade_id")],

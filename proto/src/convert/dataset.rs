@@ -1,8 +1,9 @@
 //! Training sets: their specifications and manifests.
 
+use covey_state::catalog::calendar::Calendar;
 use covey_state::jobs::dataset::{
-    DatasetManifest, DatasetSpec, ExampleFilter, GridOptions, GridSpine, LabelFunction, NegativeSampling,
-    Spine,
+    DatasetManifest, DatasetSpec, ExampleFilter, GridCalendar, GridOptions, GridSpine, LabelFunction,
+    NegativeSampling, Spine,
 };
 use covey_state::rows::read::Cutoff;
 use covey_state::serving::labels::LabelRule;
@@ -48,6 +49,9 @@ impl TryFrom<v1::spine::GridSpine> for GridSpine {
 
     fn try_from(wire: v1::spine::GridSpine) -> Result<Self, InvalidField> {
         let function = wire.function.parse::<LabelFunction>();
+        let periods = wire.calendar.map(Calendar::try_from).transpose();
+        let periods = periods.map_err(|error| error.within("grid"))?;
+        let every = wire.every_periods;
         let grid = Self {
             view: wire.view,
             from: Timestamp::from_micros(wire.from_micros),
@@ -61,6 +65,7 @@ impl TryFrom<v1::spine::GridSpine> for GridSpine {
                 skip_empty: wire.skip_empty,
                 skip_inactive: wire.skip_inactive,
             },
+            calendar: periods.map(|periods| Box::new(GridCalendar { periods, every })),
         };
         grid.validate()
             .map_err(|(field, reason)| InvalidField::new(field, reason).within("grid"))?;
@@ -96,6 +101,8 @@ impl From<Spine> for v1::Spine {
                 delay_micros: grid.delay_micros,
                 skip_empty: grid.options.skip_empty,
                 skip_inactive: grid.options.skip_inactive,
+                every_periods: grid.calendar.as_ref().map_or(0, |it| it.every),
+                calendar: grid.calendar.map(|it| it.periods.into()),
             }),
             Spine::File { artifact, timestamp } => Kind::File(FileSpine {
                 artifact: Some(artifact.into()),

@@ -5,6 +5,7 @@ mod event_roles;
 
 use covey_state::DataType;
 use covey_state::access::project::DEFAULT_NAMESPACE;
+use covey_state::catalog::joined::JoinedColumn;
 use covey_state::catalog::{
     Annotations, Column, Entity, FeatureService, FeatureView, InstalledView, Phase, RequestFeature, Rule,
     ViewSelection,
@@ -175,6 +176,7 @@ impl TryFrom<v1::FeatureView> for FeatureView {
             indexes: try_convert_all(view.indexes, "indexes")?,
             aggregates: try_convert_all(view.aggregates, "aggregates")?,
             computed: try_convert_all(view.computed, "computed")?,
+            joined: convert_all(view.joined),
             name: view.name,
             description: view.description,
             entity: view.entity,
@@ -203,6 +205,7 @@ impl From<FeatureView> for v1::FeatureView {
             future_tolerance_micros: view.future_tolerance_micros,
             aggregates: convert_all(view.aggregates),
             computed: convert_all(view.computed),
+            joined: convert_all(view.joined),
             retention_micros: view.retention_micros.unwrap_or(0),
             stream: view.stream.unwrap_or_default(),
             event_key: view.event_key,
@@ -242,6 +245,8 @@ impl From<v1::ViewSelection> for ViewSelection {
             features: selection.features,
             role: (!selection.role.is_empty()).then_some(selection.role),
             keys: selection.keys,
+            tolerance_micros: (selection.tolerance_micros != 0).then_some(selection.tolerance_micros),
+            element: (selection.element != 0).then_some(selection.element),
         }
     }
 }
@@ -253,6 +258,32 @@ impl From<ViewSelection> for v1::ViewSelection {
             features: selection.features,
             role: selection.role.unwrap_or_default(),
             keys: selection.keys,
+            tolerance_micros: selection.tolerance_micros.unwrap_or(0),
+            element: selection.element.unwrap_or(0),
+        }
+    }
+}
+
+impl From<v1::JoinedColumn> for JoinedColumn {
+    fn from(joined: v1::JoinedColumn) -> Self {
+        Self {
+            name: joined.name,
+            view: joined.view,
+            column: joined.column,
+            keys: joined.keys,
+            tolerance_micros: (joined.tolerance_micros != 0).then_some(joined.tolerance_micros),
+        }
+    }
+}
+
+impl From<JoinedColumn> for v1::JoinedColumn {
+    fn from(joined: JoinedColumn) -> Self {
+        Self {
+            name: joined.name,
+            view: joined.view,
+            column: joined.column,
+            keys: joined.keys,
+            tolerance_micros: joined.tolerance_micros.unwrap_or(0),
         }
     }
 }

@@ -45,6 +45,7 @@ from .definitions import (
     Grant,
     Grid,
     IcebergCatalog,
+    Joined,
     Known,
     LabelPolicy,
     Limits,
@@ -110,6 +111,7 @@ from .suggestions import LeakWarning, Suggestions
 from .transport.access import access as _access
 from .transport.access import local_access as _local_access
 from .values.arguments import names as _names
+from .values.calendars import Period
 from .values.conventions import with_conventions
 
 __version__ = importlib.metadata.version("covey")
@@ -282,6 +284,7 @@ __all__ = [
     "Grid",
     "IcebergCatalog",
     "InvalidError",
+    "Joined",
     "Known",
     "LabelPolicy",
     "LeakWarning",
@@ -296,6 +299,7 @@ __all__ = [
     "NotFoundError",
     "OnnxEncoder",
     "Output",
+    "Period",
     "PermissionDeniedError",
     "Pipeline",
     "Predict",

@@ -127,6 +127,63 @@ def test_no_file_keeps_a_computed_value_or_key(cluster: Cluster, tmp_path: Path)
     assert set(events.training_set(features, label="y", name="again")["mean"].to_pylist()) == {None, 1.5}
 
 
+def test_no_file_keeps_a_joined_value_or_the_key_of_a_moved_event(cluster: Cluster, tmp_path: Path) -> None:
+    client = cluster.client
+    events = stream(client)
+    _, region, note = PEOPLE[1]
+    profiles = [
+        {"customer": CUSTOMER, "region": region, "note": note},
+        {"customer": "c1", "region": "north", "note": "n"},
+    ]
+    profile = events.join(client.table("profiles", profiles, key="customer"))
+    features = [
+        events.by(profile["region"]).count("7d").alias("keyed"),
+        events.by("shop")[profile["note"]].last_n(2, "7d").alias("notes"),
+    ]
+    events.training_set(features, label="y", name="whole")
+    # This order is the customer's for a while, so the erasure removes only one of its versions.
+    client.events("orders", [order(30, "s2", PEOPLE[0])])
+    events.update([{"id": 30, "customer": "c1", "device": "d1", "street": "High St"}])
+    assert files_with_secrets(tmp_path, [note])
+
+    client.erase({"customer": CUSTOMER}, rewrite_datasets=True)
+
+    assert ids(client, "whole") == [*range(ERASED), *range(ERASED + 3, 20)]
+    wait_until(lambda: not files_with_secrets(tmp_path, [*PEOPLE[0], region, note]))
+    assert events.training_set(features, label="y", name="again")["keyed"].to_pylist() == list(range(19))
+
+
+def test_a_stream_that_joins_an_entity_under_another_name_is_reported(cluster: Cluster) -> None:
+    client = cluster.client
+    events = stream(client)
+    devices = client.table("devices", [{"serial": DEVICE, "os": "ios"}], key="serial")
+    events.training_set(
+        [events.by("shop")[events.join(devices, on="device")["os"]].n_unique("7d")], label="y"
+    )
+
+    report = client.erase({"serial": DEVICE})
+
+    assert any("`orders`" in it and "`device`" in it for it in report.left), report.left
+
+
+def test_an_example_that_looked_up_an_entity_through_a_list_is_erased(cluster: Cluster) -> None:
+    client = cluster.client
+    events = stream(client)
+    client.table("shops", [{"shop": "s1", "owners": ["x", STREET]}], key="shop")
+    owners = client.table("owners", [{"owner": STREET, "age": 61}, {"owner": "x", "age": 5}], key="owner")
+    listed = events.join(owners, on=events.join(client.table("shops"))["owners"], limit=2)
+    assert set(
+        events.training_set([listed["age"].max().alias("age")], label="y", name="whole")["age"].to_pylist()
+    ) == {61}
+
+    report = client.erase({"owner": STREET})
+
+    assert any("whole" in name for _, name in report.erased), report.erased
+    assert set(
+        events.training_set([listed["age"].max().alias("age")], label="y", name="again")["age"].to_pylist()
+    ) == {5}
+
+
 @pytest.mark.parametrize("function", ["sum", "mean"])
 def test_a_statistic_of_the_last_value_alone_is_erased_as_its_copy(cluster: Cluster, function: str) -> None:
     client = cluster.client

@@ -255,3 +255,36 @@ def test_a_later_mark_covers_computed_columns_also_in_a_restored_view(clients, c
         history = engineer.history(view).to_pylist()
         assert "example" not in str(history).lower()
         assert {it["tries"] for it in history} == {1, 9}
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you", "ignore:.*null")
+def test_a_joined_value_has_the_marks_of_its_table_also_later_ones(clients):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins().assign(id=range(200))
+    admin.events("sessions", rows, id="id", time="ts")
+    owners = [{"device": it, "owner": f"secret {it}", "kind": "phone"} for it in set(rows["device"])]
+    admin.table("devices", owners, key="device")
+
+    def build(client, name="owners"):
+        events = client.events("sessions")
+        owner = events.join(client.table("devices"))["owner"]
+        features = [events.by()[owner].last("1d"), events.by()[owner.length()].sum("1d")]
+        features.append(events.by().where(owner.starts_with("s")).count("1d"))
+        named = [it.alias(f"f{position}") for position, it in enumerate(features)]
+        return events.training_set([events["tries"], *named], label="bad", name=name)
+
+    assert build(engineer)["f0"].to_pylist()[1].startswith("secret")
+    admin.table("devices", owners, pii=["owner"])
+
+    assert {build(engineer)[it].null_count for it in ("f0", "f1", "f2")} == {200}
+    (view,) = (it["name"] for it in admin.list("view") if it["name"].startswith("sessions_by_all"))
+    assert "secret" in str(admin.history(view).to_pylist())
+    assert "secret" not in str(engineer.history(view).to_pylist())
+
+    events = admin.events("sessions")
+    device = events.join(admin.table("devices"))
+    with pytest.raises(covey.InvalidError, match="join keys are never masked"):
+        events.training_set([events.by(device["owner"]).count("1d")], label="bad", name="keyed")
+    events.training_set([events.by(device["kind"]).count("1d")], label="bad", name="keyed")
+    with pytest.raises(covey.InvalidError, match="join keys are never masked"):
+        admin.table("devices", owners, pii=["kind"])

@@ -8,6 +8,7 @@ from __future__ import annotations
 import operator
 import os
 from datetime import timedelta
+from pathlib import Path
 from random import Random
 from typing import Any, NamedTuple
 
@@ -15,6 +16,8 @@ import duckdb
 import numpy as np
 import pyarrow as pa
 import pytest
+from support.launcher import run
+from support.orders import new_project
 
 import covey
 
@@ -41,9 +44,21 @@ FUNCTIONS = {
     "time_since_first": "max(age)::double",
 }
 # Their last digits differ between systems, so they are not operands of comparisons.
-ROUNDED = {"std": "stddev_samp(v)", "var": "var_samp(v)"}
+ROUNDED = {
+    "std": "stddev_samp(v)",
+    "var": "var_samp(v)",
+    "skew": "case when min(v) < max(v) then skewness(v) end",
+    "kurtosis": "case when min(v) < max(v) then kurtosis(v) end",
+}
+# The start of the period with the time `@`, as a local time, for each length and anchor.
+PERIODS = {
+    ("6h", None): ("time_bucket(interval 6 hours, @)", "6 hours"),
+    ("1d", "2026-01-01 05:00"): ("(date_trunc('day', @ - interval 5 hours) + interval 5 hours)", "1 day"),
+    ("1w", None): ("date_trunc('week', @)", "7 days"),
+    ("1mo", "2020-01-03"): ("(date_trunc('month', @ - interval 2 days) + interval 2 days)", "1 month"),
+}
 # The functions that can be limited to the latest values.
-COUNTED = ("count", "sum", "mean", "min", "max", "n_unique", "std", "var")
+COUNTED = ("count", "sum", "mean", "min", "max", "n_unique", "std", "var", "skew", "kurtosis")
 WEIGHT = "pow(0.5, age / 7200)"
 DECAYED = {
     "decayed_sum": f"coalesce(sum(v * {WEIGHT}), 0)",
@@ -87,8 +102,9 @@ def random_events(random: Random) -> pa.Table:
                 "Amount": amount,
                 "units": random.choice([None, 0, 1, 2, -3]),
                 "loss": random.randrange(4),
+                "shop": random.randrange(3),
             }
-        keys = {"card": random.choice([*"aaabbc", None]), "shop": random.randrange(3)}
+        keys = {"card": random.choice([*"aaabbc", None])}
         times = {"ts": second, "settled": second + random.choice([0, MINUTE, HOUR, DAY])}
         rows.append(
             {"id": number, "channel": random.choice(["web", "it's", None]), **keys, **times, **numbers}
@@ -99,9 +115,16 @@ def random_events(random: Random) -> pa.Table:
     )
 
 
+def rate(column: str, event: str, shop: str = "") -> str:
+    """SQL for a column of the table `rates`, as of an event."""
+    rows = f"rates where store = {shop or event + '.shop'} and since < {event}.ts"
+    return f"(select arg_max({column}, since) from {rows})"
+
+
 class Generator:
     def __init__(self, random: Random, events: covey.Events, rates: covey.Table) -> None:
         self.random, self.events, self.rates = random, events, rates
+        self.joined = events.join(rates, on="shop")
 
     def keys(self) -> list[Pair]:
         """Keys, with `@` for their event in SQL."""
@@ -109,7 +132,8 @@ class Generator:
         card, shop = Pair("card", "@.card"), Pair("shop", "@.shop")
         weekday = Pair(events["ts"].weekday(), "dayofweek(@.ts)")
         is_web = Pair(events["channel"] == "web", "(@.channel = 'web')")
-        return self.random.choice([[card], [shop], [shop, card], [], [shop, weekday], [is_web]])
+        tier = Pair(self.joined["tier"], rate("tier", "@"))
+        return self.random.choice([[card], [shop], [shop, card], [], [shop, weekday], [is_web], [tier]])
 
     def filter(self) -> Pair:
         """A condition on the earlier event `p`."""
@@ -125,7 +149,22 @@ class Generator:
         symbol = choice(list(COMPARISONS))
         test = Pair(COMPARISONS[symbol](events[name], value), f"(p.{name} {symbol} {sql})")
         either = Pair(test.value | events["units"].is_null(), f"({test.sql} or p.units is null)")
-        return choice([test, test, either, Pair(~test.value, f"(not {test.sql})")])
+        joined = Pair(self.joined["rate"] * 20 < events["Amount"], f"({rate('rate', 'p')} * 20 < p.Amount)")
+        return choice([test, test, either, joined, Pair(~test.value, f"(not {test.sql})")])
+
+    def period(self) -> Pair:
+        """A window on a calendar, with its condition on the earlier event `p`."""
+        choice = self.random.choice
+        (length, anchor), (start, interval) = choice(list(PERIODS.items()))
+        zone, count, lag = (
+            choice(["Asia/Kolkata", "America/New_York"]),
+            choice([1, 1, 2]),
+            choice([0, 0, 1, 2]),
+        )
+        own, current = (start.replace("@", f"timezone('{zone}', timezone('UTC', {it}.ts))") for it in "pe")
+        first, last = (f"{current} - {it} * interval '{interval}'" for it in (lag + count - 1, lag))
+        period = covey.Period(length, time_zone=zone, anchor=anchor, count=count, lag=lag)
+        return Pair(period, f"{own} between {first} and {last}")
 
     def window(self, functions: dict[str, str]) -> Pair:
         events, choice = self.events, self.random.choice
@@ -138,13 +177,17 @@ class Generator:
             tests.append(condition.sql)
         method = choice(list(functions))
         window, offset = choice([*WINDOWS, "1D" if method in DECAYED else "lifetime"]), 0
-        if window != "lifetime":
+        if method not in DECAYED and self.random.random() < 0.25:
+            window, within = self.period()
+            tests.append(within)
+        elif window != "lifetime":
             (length, step), offset = WINDOWS[window], choice([0, 0, HOUR if window != "2w" else DAY])
             tests.append(f"epoch(p.ts) >= floor((epoch(e.ts) - {length + offset}) / {step}) * {step}")
             tests += [f"epoch(p.ts) < floor((epoch(e.ts) - {offset}) / {step}) * {step}"] if offset else []
         columns = [Pair(it, f"p.{it}") for it in ("Amount", "units", "loss")]
         columns.append(Pair(events["Amount"] * events["units"], "(p.Amount * p.units)"))
         columns.append(Pair(events["units"].fill_null(9), "coalesce(p.units, 9)"))
+        columns.append(Pair(self.joined["rate"], rate("rate", "p")))
         column = choice(columns)
         column = choice([column, Pair("id", "p.id")]) if hasattr(group, method) else column
         tests += [f"{column.sql} is not null", "p.settled < e.ts" if column.sql == "p.loss" else "true"]
@@ -160,13 +203,28 @@ class Generator:
 
     def leaf(self) -> Pair:
         events = self.events
-        rate = "(select arg_max(rate, since) from rates where store = e.shop and since < e.ts)"
+        of_card = "from events p where p.card = e.card and p.ts < e.ts"
+        card = events.by("card")
+        first_shop = f"(select p.shop {of_card} order by p.ts limit 1)"
+        hours = [f"count(*) filter (date_diff('hour', p.ts, e.ts) = {it})" for it in range(3)]
+        channels = [f"count(*) filter (p.channel = {it})" for it in ("'web'", "'it''s'")]
         others = [
             Pair(events["Amount"], "e.Amount"),
             Pair(events["units"], "e.units"),
             Pair(events["ts"].hour(), "hour(e.ts)"),
             Pair(events["ts"].weekday(), "dayofweek(e.ts)"),
-            Pair(events.join(self.rates, on="shop")["rate"], rate),
+            Pair(self.joined["rate"], rate("rate", "e")),
+            Pair(
+                events.join(self.rates, on=card["shop"].first_n(2))["rate"][0], rate("rate", "e", first_shop)
+            ),
+            Pair(
+                card.count(covey.Period("1h")).series(3).max(),
+                f"(select greatest({', '.join(hours)}) {of_card} having e.card is not null)",
+            ),
+            Pair(
+                card.count("lifetime").per("channel", ["web", "it's"]).min(),
+                f"(select least({', '.join(channels)}) {of_card} having e.card is not null)",
+            ),
         ]
         return self.window(FUNCTIONS) if self.random.random() < 0.7 else self.random.choice(others)
 
@@ -232,14 +290,26 @@ class Generator:
 
 @pytest.mark.filterwarnings("ignore:.*null")
 @pytest.mark.parametrize("seed", range(int(os.environ.get("COVEY_EXPRESSION_SEEDS", "2"))))
-def test_random_expressions_match_duckdb_online_and_offline(client: covey.Client, seed: int) -> None:
+def test_random_expressions_match_duckdb_online_and_offline(
+    client: covey.Client, seed: int, tmp_path: Path
+) -> None:
+    project, scoped = new_project(client)
+    with scoped:
+        check_expressions(scoped, client.node.endpoint, project, seed, tmp_path)
+
+
+def check_expressions(client: covey.Client, address: str, project: str, seed: int, directory: Path) -> None:
+    """Checks served values and training sets, also after a restore and an erasure."""
     random = Random(seed)  # noqa: S311 (test data)
     rows = random_events(random)
     changes = pa.array([START, START + DAY, START + 2 * DAY], pa.timestamp("s"))
-    rates = pa.table({"store": [0, 1, 0], "since": changes, "rate": [0.5, 2.0, 4.0]})
+    rates = pa.table({"store": [0, 1, 0], "since": changes, "rate": [0.5, 2.0, 4.0], "tier": [*"xxy"]})
     events = client.events(f"events{seed}", rows[:STORED], id="id", time="ts", known={"loss": "settled"})
     generator = Generator(random, events, client.table("rates", rates, key="store", time="since"))
+    state = random.getstate()
     pairs = [generator.feature() for _ in range(FEATURES)]
+    # This makes cards an entity that can be erased.
+    events.training_set([events.by("card").count("1h")], name="cards")
     features, rule = [it.value for it in pairs], generator.condition(1)
 
     model = events.training_set(features, label="loss").train(parameters={"n_estimators": 1})
@@ -252,19 +322,31 @@ def test_random_expressions_match_duckdb_online_and_offline(client: covey.Client
         online += endpoint.score(rows.slice(start + 1, 4), record=True, features=True)
     offline = sorted(events.training_set(features, label="loss"), key=lambda it: it["id"])
 
+    run("backup", "create", str(directory), on=address)
+    run("restore", str(directory), "--only", f"project/{project}", "--as", f"copy{seed}", on=address)
+    with covey.connect(address, project=f"copy{seed}", timeout=120) as copy:
+        recreated = Generator(Random(), copy.events(events.name), copy.table("rates"))  # noqa: S311 (test data)
+        recreated.random.setstate(state)
+        same = [recreated.feature().value for _ in range(FEATURES)]
+        restored = sorted(recreated.events.training_set(same, label="loss"), key=lambda it: it["id"])
+    client.erase({"card": ["b"]})
+    remaining = sorted(events.training_set(features, label="loss"), key=lambda it: it["id"])
+
     with duckdb.connect(config={"threads": 1}) as database:
         database.from_arrow(rows).create("events")
         database.from_arrow(rates).create("rates")
 
         def expected(pair: Pair) -> list[Any]:
-            return [it for (it,) in database.sql(f"select {pair.sql} from events e order by id").fetchall()]
+            found = database.sql(f"select {pair.sql} from events e order by id").fetchall()
+            return [pytest.approx(it, rel=1e-9, abs=1e-9) if isinstance(it, float) else it for (it,) in found]
 
         for pair in pairs:
             served = [row[pair.value.name] for row in online]
-            close = [
-                pytest.approx(it, rel=1e-9, abs=1e-9) if isinstance(it, float) else it
-                for it in expected(pair)
-            ]
-            assert served == close, pair
+            assert served == expected(pair), pair
             assert served == [row[pair.value.name] for row in offline], pair
+            assert served == [row[pair.value.name] for row in restored], pair
         assert [row["reasons"] for row in online] == [["RULE"] if it else [] for it in expected(rule)]
+
+        database.sql("delete from events where card = 'b'")
+        for pair in pairs:
+            assert [row[pair.value.name] for row in remaining] == expected(pair), pair

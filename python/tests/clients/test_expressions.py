@@ -238,7 +238,7 @@ MISTAKES: dict[str, Callable[[covey.Events], object]] = {
     "`arrived` is 'ts', but": lambda it: it.client.events("mistaken", sales(), arrived="ts"),
     "cannot combine": lambda it: it["shop"] > 1,
     "is not true or false": lambda it: 1 < it["amount"] < 2,
-    "`where` cannot filter": lambda it: it.by("shop").where(it["bad"] | (it["amount"] > 1)),
+    "`where` cannot select events by": lambda it: it.by("shop").where(it.by("shop").count("1d") > 1),
     "a key is a string or an integer": lambda it: it.by("amount"),
     "would leak the label": lambda it: it.training_set([~it["bad"]], label="bad"),
     "not known yet": lambda it: it.training_set([it.by("shop").where(it["bad"]).count("1d")], label="bad"),

@@ -243,6 +243,7 @@ fn installed(id: u32, columns: usize, aggregates: Vec<Aggregate>) -> InstalledVi
             annotations: Default::default(),
             indexes: Vec::new(),
             computed: Vec::new(),
+            joined: Vec::new(),
         },
         changed_at: Timestamp::from_micros(0),
         kept_since: None,

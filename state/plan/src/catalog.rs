@@ -9,6 +9,7 @@ mod dependents;
 mod event_roles;
 mod evolution;
 mod feature_view;
+pub(crate) mod joined;
 pub(crate) mod lineage;
 mod lookups;
 pub(crate) mod revisions;
@@ -121,6 +122,7 @@ pub(crate) fn put_entity(draft: &mut Draft<'_>, entity: &Entity) -> PlanResult {
 pub(crate) fn put_view(draft: &mut Draft<'_>, definition: &FeatureView) -> PlanResult {
     let view = declare_view(draft, definition)?;
     stored_stream::check_agreement(draft, &view)?;
+    joined::check_agreement(draft, &view)?;
     Ok(CommandOutput::View(view.id, view.schema_version))
 }
 
@@ -151,8 +153,8 @@ pub(crate) fn declare_view(
     };
     let (kept_since, derived_in) = stored_stream::origin(draft, definition, existing.as_ref())?;
     ensure(
-        definition.computed.is_empty() || derived_in.is_some(),
-        "computed",
+        (definition.computed.is_empty() && definition.joined.is_empty()) || derived_in.is_some(),
+        if definition.computed.is_empty() { "joined" } else { "computed" },
         || {
             format!(
                 "view `{}` is not derived from a stored stream; declare it with the `stream` that stores its events",
@@ -390,6 +392,15 @@ fn check_selection(
     let view: InstalledView = draft.require(&Key::View(name.clone()), "feature view", name)?;
     if let Some(role) = &selection.role {
         check_name(&format!("{field}.role"), role)?;
+    }
+    joined::check_tolerance(&format!("{field}.tolerance_micros"), selection.tolerance_micros)?;
+    if let Some(element) = selection.element {
+        let is_looked_up = view.join_keys.len() == 1 && selection.lookup_keys().next().is_some();
+        ensure(is_looked_up, &format!("{field}.element"), || {
+            format!(
+                "{element} is a position in a list; view `{name}` must have one join key, which `keys` maps to a list feature"
+            )
+        })?;
     }
     for (join_key, alias) in &selection.keys {
         let field = format!("{field}.keys");

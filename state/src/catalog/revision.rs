@@ -155,19 +155,24 @@ fn stored_features(
         let name = selection.key_name(&key.name);
         match service.transformations.iter().find(|it| it.name == name) {
             Some(computed) => format!("{name} = {}", computed.text),
-            None => name.to_owned(),
+            None => match selection.element {
+                Some(element) => format!("{name}[{element}]"),
+                None => name.to_owned(),
+            },
         }
     };
+    let ttl = declared
+        .ttl_micros
+        .into_iter()
+        .chain(selection.tolerance_micros)
+        .min();
     let keys: Vec<String> = view.join_keys.iter().map(describe_key).collect();
     let define = |name: &String| {
         let index = all.iter().position(|known| known == name)?;
         let (mut text, columns) = match index.checked_sub(declared.columns.len()) {
             Some(index) => describe(&declared.aggregates[index]),
             None => (
-                format!(
-                    "ttl {}",
-                    declared.ttl_micros.map_or("none".to_owned(), format_time_span)
-                ),
+                format!("ttl {}", ttl.map_or("none".to_owned(), format_time_span)),
                 vec![name],
             ),
         };
@@ -202,6 +207,9 @@ fn describe(aggregate: &Aggregate) -> (String, Vec<&String>) {
             .step_micros
             .map(|step| format!("step {}", format_time_span(step))),
     );
+    if let Some(tumbling) = &aggregate.tumbling {
+        parts.push(format!("of {}", tumbling.calendar));
+    }
     if !aggregate.conditions.is_empty() {
         parts.push(format!("where {}", to_text(&aggregate.conditions)));
     }

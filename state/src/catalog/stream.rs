@@ -80,9 +80,9 @@ impl InstalledView {
         })
     }
 
-    /// The field of this stored stream that a column of a derived view takes; `None` for a computed one.
+    /// The field of this stored stream that a column of a derived view takes; `None` for a computed or joined one.
     pub fn source_of(&self, view: &FeatureView, column: &Column) -> Option<(Field, DataType)> {
-        if view.computation(&column.name).is_some() {
+        if view.derives(&column.name) {
             return None;
         }
         self.field(&column.name)
@@ -257,7 +257,8 @@ pub fn combine(stream: &str, views: &[(&[JoinKey], &FeatureView)]) -> Option<(Ve
     Some((keys, combined))
 }
 
-/// Those of `views` that must be declared in one command: each stored stream with its views, which are checked against each other.
+/// Those of `views` that must be declared in one command: each stored stream with its views, and each view with those that it joins.
+/// They are checked against each other.
 pub fn declared_together<'a>(views: impl Iterator<Item = &'a FeatureView> + Clone) -> Vec<FeatureView> {
     let stored: BTreeSet<&String> = views
         .clone()
@@ -269,8 +270,14 @@ pub fn declared_together<'a>(views: impl Iterator<Item = &'a FeatureView> + Clon
         .filter(|it| !it.stores_stream())
         .filter_map(|it| it.stream.as_ref());
     let streams: BTreeSet<&String> = derived.filter(|it| stored.contains(it)).collect();
+    let joined: BTreeSet<&String> = views
+        .clone()
+        .flat_map(|it| &it.joined)
+        .map(|it| &it.view)
+        .collect();
+    let is_in_stream = |view: &FeatureView| view.stream.as_ref().is_some_and(|it| streams.contains(it));
     views
-        .filter(|it| it.stream.as_ref().is_some_and(|it| streams.contains(it)))
+        .filter(|it| is_in_stream(it) || !it.joined.is_empty() || joined.contains(&it.name))
         .cloned()
         .collect()
 }

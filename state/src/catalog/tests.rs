@@ -36,6 +36,7 @@ fn windows_expose_their_columns_but_counts_expose_no_values() {
         annotations: Default::default(),
         indexes: Vec::new(),
         computed: Vec::new(),
+        joined: Vec::new(),
     };
     let pii_column = |feature: &str| {
         view.pii_columns(feature)

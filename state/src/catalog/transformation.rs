@@ -6,7 +6,7 @@
 //! Invariants: a well-typed expression cannot fail, and undefined results (division by zero, overflow) are null; the same inputs
 //! give the same bits on every machine, online and in training sets.
 
-mod calendar;
+pub(super) mod calendar;
 mod compute;
 mod float32;
 mod formula;

@@ -1,9 +1,11 @@
 //! Windows over event time: the aggregates, the hops that their tiles have, and the parts that a window is computed from.
 //!
 //! A window of length `w` as of `t` covers event times from `floor(t - w)` to `t`, where `floor` rounds down to the window's
-//! step. This is Chronon's sawtooth window. With an offset `o`, it covers `floor(t - o - w)` to `floor(t - o)`.
+//! step. This is Chronon's sawtooth window. With an offset `o`, it covers `floor(t - o - w)` to `floor(t - o)`. A [`Tumbling`] window
+//! covers periods of a calendar instead.
 
 pub mod condition;
+mod tumbling;
 
 use std::fmt;
 
@@ -16,6 +18,7 @@ use crate::value::DataType;
 use crate::value::list::Element;
 
 use self::condition::Condition;
+pub use self::tumbling::Tumbling;
 
 /// The shortest window that can be declared without a step.
 pub const WINDOW_MICROS_MIN: i64 = MINUTE;
@@ -31,6 +34,10 @@ pub const LIST_LENGTH_MAX: u16 = 100;
 pub const HALF_LIVES_MAX: i64 = 256;
 /// The largest magnitude of a value whose variance is computed. The squares of as many values as a log can hold do not overflow.
 pub const SQUARED_MAGNITUDE_MAX: f64 = 1e140;
+/// The most dimensions of a vector whose sum or mean is computed. Each is a part of every tile.
+pub const SUMMED_DIMENSION_MAX: u16 = 1_024;
+/// The most components that a window keeps of its last vectors.
+pub const KEPT_COMPONENTS_MAX: usize = 32_768;
 /// The finest step of a window.
 pub const STEP_MICROS_MIN: i64 = SECOND;
 /// The column of a count of rows. Since cluster version 4.
@@ -147,6 +154,12 @@ pub enum Function {
     /// The least-squares slope of the last values, per row; null when there are fewer than two.
     #[n(20)]
     Trend,
+    /// The sample skewness; null when there are fewer than three values, or all are equal.
+    #[n(21)]
+    Skewness,
+    /// The sample excess kurtosis; null when there are fewer than four values, or all are equal.
+    #[n(22)]
+    Kurtosis,
 }
 
 impl Function {
@@ -154,6 +167,7 @@ impl Function {
     pub fn data_type(self, column: DataType) -> DataType {
         match self {
             Self::Count | Self::DistinctCount => DataType::Int64,
+            Self::Sum | Self::Mean if self.summed_dimension(column) > 0 => column,
             Self::Sum
             | Self::Mean
             | Self::Min
@@ -167,12 +181,27 @@ impl Function {
             | Self::TopShare
             | Self::DecayedSum
             | Self::DecayedMean
-            | Self::Trend => DataType::Float64,
+            | Self::Trend
+            | Self::Skewness
+            | Self::Kurtosis => DataType::Float64,
             Self::First => column,
             Self::TopK | Self::LastN | Self::FirstN | Self::LastNDistinct => {
                 Element::new(column).map_or(column, DataType::List)
             }
         }
+    }
+
+    /// The dimension of a column whose vectors it adds up by component; otherwise 0. Since cluster version 5.
+    pub const fn summed_dimension(self, column: DataType) -> u16 {
+        match (self, column) {
+            (Self::Sum | Self::Mean, DataType::Vector(dimension)) => dimension,
+            _ => 0,
+        }
+    }
+
+    /// Whether it needs the sums of the values' first four powers.
+    pub(crate) const fn reads_powers(self) -> bool {
+        matches!(self, Self::Skewness | Self::Kurtosis)
     }
 
     /// Whether it accepts columns of this type.
@@ -254,6 +283,8 @@ impl fmt::Display for Function {
             Self::DecayedSum => "decayed_sum",
             Self::DecayedMean => "decayed_mean",
             Self::Trend => "trend",
+            Self::Skewness => "skewness",
+            Self::Kurtosis => "kurtosis",
         })
     }
 }
@@ -310,6 +341,15 @@ pub struct Aggregate {
     #[cbor(skip_if = "is_zero")]
     #[serde(skip)]
     pub half_life_micros: i64,
+    /// The periods that it covers, instead of a length that ends at the read time. The length and the offset are then upper bounds.
+    #[n(12)]
+    #[serde(skip)]
+    pub tumbling: Option<Box<Tumbling>>,
+    /// See [`Function::summed_dimension`]. It is set when the view is stored, so that the parts of tiles depend on the aggregates alone.
+    #[n(13)]
+    #[cbor(skip_if = "is_zero")]
+    #[serde(skip)]
+    pub dimension: u16,
 }
 
 fn is_zero<T: Default + PartialEq>(number: &T) -> bool {
@@ -332,6 +372,19 @@ impl Aggregate {
             offset_micros: 0,
             last: 0,
             half_life_micros: 0,
+            tumbling: None,
+            dimension: 0,
+        }
+    }
+
+    /// The same aggregate over periods of a calendar.
+    #[must_use]
+    pub fn over(self, tumbling: Tumbling) -> Self {
+        Self {
+            window_micros: tumbling.calendar.longest_micros(tumbling.periods),
+            offset_micros: tumbling.calendar.longest_micros(tumbling.lag),
+            tumbling: Some(Box::new(tumbling)),
+            ..self
         }
     }
 
@@ -362,7 +415,7 @@ impl Aggregate {
             format!("{}_{function}_{}", self.column, self.length())
         };
         match self.offset_micros {
-            0 => name,
+            offset if offset == 0 || self.tumbling.is_some() => name,
             offset => format!("{name}_offset_{}", format_time_span(offset)),
         }
     }
@@ -380,7 +433,7 @@ impl Aggregate {
                 .iter()
                 .all(|it| it % step == 0)
         };
-        if fits(&hop) {
+        if fits(&hop) || self.tumbling.is_some() {
             return None;
         }
         let largest = (self.window_micros / STEPS_PER_WINDOW).clamp(SECOND, hop);
@@ -397,7 +450,9 @@ impl Aggregate {
 
     /// The window's length as it is declared.
     pub fn length(&self) -> String {
-        if self.is_lifetime() {
+        if let Some(tumbling) = &self.tumbling {
+            tumbling.name()
+        } else if self.is_lifetime() {
             "lifetime".to_owned()
         } else {
             format_time_span(self.window_micros)
@@ -415,12 +470,22 @@ impl Aggregate {
             self.function,
             Function::FirstN | Function::LastNDistinct | Function::TopShare | Function::Trend
         );
-        is_new || self.function.decays() || self.last != 0 || self.half_life_micros != 0
+        let has_new_field =
+            self.last != 0 || self.half_life_micros != 0 || self.tumbling.is_some() || self.dimension != 0;
+        is_new || self.function.decays() || self.function.reads_powers() || has_new_field
     }
 
     /// How far before the read time it needs rows, in microseconds.
     pub const fn lookback_micros(&self) -> i64 {
         self.offset_micros + self.window_micros + self.hop().micros()
+    }
+
+    /// The last read time at which the window ends by `end`.
+    pub fn latest_read(&self, end: Timestamp) -> Timestamp {
+        match &self.tumbling {
+            Some(tumbling) => tumbling.latest_read(end),
+            None => end.plus_micros(self.offset_micros),
+        }
     }
 
     /// Whether release 0.1 supports it.
@@ -461,6 +526,9 @@ impl Aggregate {
     /// Like [`Self::span`], given a function that rounds down to the window's step.
     #[inline(always)]
     pub(crate) fn span_with(&self, at: Timestamp, floor: impl Fn(Timestamp) -> Timestamp) -> Span {
+        if let Some(tumbling) = &self.tumbling {
+            return tumbling.span(at);
+        }
         let end = at.plus_micros(-self.offset_micros);
         Span {
             tail: floor(end.plus_micros(-self.window_micros)),

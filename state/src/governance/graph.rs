@@ -252,6 +252,10 @@ impl Graph {
                 .push(vertex.clone()),
             None => {}
         }
+        self.link(
+            vertex.clone(),
+            definition.joined.iter().map(|it| Kind::View.named(&it.view)),
+        );
         self.link(vertex, [Kind::Entity.named(&definition.entity)]);
     }
 

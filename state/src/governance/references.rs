@@ -146,6 +146,7 @@ pub(crate) fn view(view: &FeatureView) -> Definition<'_> {
     Definition::named("name", &view.name)
         .uses("entity", [&view.entity])
         .uses("stream", &view.stream)
+        .uses("joined", view.joined.iter().map(|it| &it.view))
 }
 
 pub(crate) fn service(service: &FeatureService) -> Definition<'_> {

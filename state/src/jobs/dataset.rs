@@ -19,8 +19,8 @@ use crate::serving::labels::LabelRule;
 
 pub use self::filter::ExampleFilter;
 pub use self::grid::{
-    GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX, TARGET_DATE_COLUMN,
-    TARGET_TIME_COLUMN,
+    GridCalendar, GridOptions, GridSpine, HORIZON_COLUMN, HORIZON_MAX, LabelFunction, ORIGINS_MAX,
+    TARGET_DATE_COLUMN, TARGET_TIME_COLUMN,
 };
 pub use self::parts::{DatasetPart, PARTS_MAX, PinnedInputs, SpinePosition, ViewPosition};
 pub use self::sampling::{NegativeSampling, WEIGHT_COLUMN};
@@ -232,6 +232,11 @@ impl DatasetSpec {
         names.map(str::to_owned).collect()
     }
 
+    /// Whether its spine is a grid on a calendar, which needs [`Feature::ComputedFeatures`].
+    pub const fn has_calendar(&self) -> bool {
+        matches!(&self.spine, Spine::Grid(grid) if grid.calendar.is_some())
+    }
+
     /// The field of a setting that needs [`Feature::Fingerprints`], if it has one.
     pub fn option_of_version_4(&self) -> Option<&'static str> {
         match &self.spine {
@@ -261,6 +266,7 @@ impl DatasetManifest {
             (Feature::DatasetBuilds, matches!(spine, Spine::Grid(_)) || part_rows.is_some() || pinned_at.is_some() || *keep_ties || sampling.is_some()),
             (Feature::Fingerprints, rules.is_some() || spec.option_of_version_4().is_some()),
             (Feature::ExampleFilters, filter.is_some()),
+            (Feature::ComputedFeatures, spec.has_calendar()),
             (Feature::LabelPolicies, labels.is_some()),
             (Feature::OutputFiles, !files.is_empty()),
             (Feature::Revisions, service_revision.is_some()),

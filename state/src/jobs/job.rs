@@ -275,6 +275,7 @@ impl JobSpec {
             (Feature::ExtendedTraining, search.is_some() || !text_parameters.is_empty()),
             (Feature::DatasetBuilds, build.is_some()),
             (Feature::ExampleFilters, build.iter().any(|it| it.spec.filter.is_some())),
+            (Feature::ComputedFeatures, build.iter().any(|it| it.spec.has_calendar())),
             (Feature::Projects, run.iter().any(|it| it.project.is_some())),
         ]);
         batch.iter().map(BatchPrediction::required_version).fold(version, Ord::max)

@@ -48,6 +48,8 @@ pub(crate) mod event {
     const NOTED: u8 = 4;
     /// The postcard-encoded event, followed by all three as optional values, and its [`Event::source_row`].
     const SOURCED: u8 = 5;
+    /// The postcard-encoded event, followed by all four as optional values, and its [`Event::joined`].
+    const JOINED: u8 = 6;
 
     /// Writes an event as one byte string.
     pub(crate) fn encode<C, W: Write>(
@@ -55,6 +57,18 @@ pub(crate) mod event {
         encoder: &mut Encoder<W>,
         context: &mut C,
     ) -> Result<(), encode::Error<W::Error>> {
+        if !event.joined.is_empty() {
+            let fields = (
+                event,
+                event.derived_from,
+                &event.uploads,
+                &event.notes,
+                &event.source_row,
+                &event.joined,
+            );
+            let bytes = postcard::to_extend(&fields, vec![JOINED]);
+            return encoder.bytes(&bytes.map_err(encode::Error::message)?)?.ok();
+        }
         if let Some(row) = &event.source_row {
             let fields = (event, event.derived_from, &event.uploads, &event.notes, row);
             let bytes = postcard::to_extend(&fields, vec![SOURCED]);
@@ -103,6 +117,16 @@ pub(crate) mod event {
                 event.uploads = uploads;
                 event.notes = notes;
                 event.source_row = Some(row);
+                event
+            }
+            Some((&JOINED, body)) => {
+                let (mut event, state, uploads, notes, row, joined): (Event, _, _, _, _, _) =
+                    postcard::from_bytes(body).map_err(decode::Error::message)?;
+                event.derived_from = state;
+                event.uploads = uploads;
+                event.notes = notes;
+                event.source_row = row;
+                event.joined = joined;
                 event
             }
             Some(_) | None => return super::decode(decoder, context),

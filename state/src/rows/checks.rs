@@ -275,6 +275,8 @@ impl Limits {
             | Function::FirstN
             | Function::First
             | Function::TimeSinceLast
+            | Function::Skewness
+            | Function::Kurtosis
             | Function::TimeSinceFirst => None,
             Function::Count
             | Function::Sum

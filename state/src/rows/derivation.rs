@@ -8,14 +8,16 @@
 //! Invariant: a view has the versions that the stream had at some time, and never returns to an earlier time. So a derivation may be
 //! repeated, and may overtake another one.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::computed::StreamRow;
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::rows::columnar_push::PackedRows;
+use crate::rows::joined_values::JoinedValues;
 use crate::rows::last_copies::Copies;
 use crate::value::Value;
 
@@ -78,6 +80,20 @@ impl EventRow {
     /// The parts of its ID.
     pub fn id_values(&self) -> Vec<Value> {
         self.id.0.iter().map(Value::from).collect()
+    }
+
+    /// The row with its [`Self::id_values`], and with its event's entry in `joined`.
+    pub fn with_lookups<'a>(
+        &'a self,
+        id: &'a [Value],
+        joined: &'a BTreeMap<EntityKey, JoinedValues>,
+    ) -> StreamRow<'a> {
+        StreamRow {
+            id,
+            values: &self.values,
+            event_time: self.event_time,
+            joined: joined.get(&self.id).unwrap_or(JoinedValues::NONE),
+        }
     }
 }
 
@@ -189,6 +205,13 @@ pub enum StreamCommand {
     /// Data: changes the past of events of a stream or another view. Returns the number of changed events. Since cluster version 5.
     #[n(11)]
     Backdate(#[n(0)] Box<crate::rows::backdate::Backdate>),
+    /// Data: keeps these lookups of a stream's events, unless they have earlier ones. Returns the number of those that differ from an
+    /// earlier one. Since cluster version 5.
+    #[n(12)]
+    KeepJoined(
+        #[n(0)] ViewId,
+        #[cbor(n(1), with = "crate::machine::packed")] Vec<(EntityKey, JoinedValues)>,
+    ),
 }
 
 impl StreamCommand {

@@ -12,6 +12,7 @@ use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::rows::derivation::LogTime;
 use crate::rows::event_rules::SourceRow;
+use crate::rows::joined_values::JoinedValues;
 use crate::rows::last_copies::RecoveryNotes;
 use crate::rows::read::RowVisibility;
 use crate::rows::tie_rank::entry_index;
@@ -42,6 +43,9 @@ pub struct Event {
     /// In a stream with [rules](crate::rows::event_rules), the row that a source has last sent. Since cluster version 5.
     #[serde(skip)]
     pub source_row: Option<Box<SourceRow>>,
+    /// In a stream, what its views have looked up for the event. Since cluster version 5.
+    #[serde(skip)]
+    pub joined: JoinedValues,
 }
 
 /// When an entity's event in a view was last replaced. Reads as of a later time need only history.
@@ -75,6 +79,23 @@ impl Event {
     #[inline]
     pub fn current(&self) -> Option<&EventVersion> {
         self.versions.last()
+    }
+
+    /// Whether it has a field that the positional encoding omits.
+    pub const fn has_extensions(&self) -> bool {
+        let Self {
+            versions: _,
+            derived_from,
+            uploads,
+            notes,
+            source_row,
+            joined,
+        } = self;
+        derived_from.is_some()
+            || uploads.is_some()
+            || notes.is_some()
+            || source_row.is_some()
+            || !joined.is_empty()
     }
 
     /// Whether a version has an event time of at least `oldest`. If not, some replicas may have deleted the event.

@@ -11,10 +11,12 @@ mod decay;
 mod distinct;
 mod frequent;
 mod layout;
+mod moments;
 mod quantiles;
 mod recent;
 mod squares;
 mod stored;
+mod term;
 mod value;
 
 use serde::{Deserialize, Serialize};
@@ -205,16 +207,8 @@ impl Tile {
         self.count_rows(entry_index(row.version()), Some(row.created_time), 1);
         pad_to(&mut self.columns, layout.columns.len());
         for (column, source) in self.columns.iter_mut().zip(&layout.columns) {
-            let Some(value) = source.value(row) else {
-                continue;
-            };
-            // Only a count accepts other values than numbers.
-            let number = value.as_number().unwrap_or(0.0);
-            let term = source
-                .decay
-                .map_or(Some(number), |it| it.term(row.event_time, number));
-            if let Some(term) = term {
-                column.observe(row.version(), term);
+            if let Some(value) = source.value(row) {
+                source.term.observe(column, row.version(), value);
             }
         }
         if !layout.has_no_details() {

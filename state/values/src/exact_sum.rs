@@ -60,6 +60,23 @@ impl ExactSum {
         }
     }
 
+    /// Adds finite numbers. This is faster than adding each, because only the errors of a sum in double length are added singly.
+    pub fn add_all(&mut self, numbers: impl Iterator<Item = f64>) {
+        let mut high = 0.0;
+        let mut low = 0.0;
+        for number in numbers {
+            let (sum, error) = two_sum(high, number);
+            let (errors, rest) = two_sum(low, error);
+            high = sum;
+            low = errors;
+            if rest != 0.0 {
+                self.add(rest);
+            }
+        }
+        self.add(low);
+        self.add(high);
+    }
+
     /// Adds the terms of `other`.
     pub fn merge(&mut self, other: &Self) {
         for part in &other.parts {
@@ -80,6 +97,15 @@ impl ExactSum {
         self.parts
             .iter()
             .for_each(|part| product.add_product(*part, factor));
+        product
+    }
+
+    /// The product of two sums; see [`Self::add_product`].
+    pub fn times_sum(&self, other: &Self) -> Self {
+        let mut product = Self::default();
+        for factor in &other.parts {
+            product.merge(&self.times(*factor));
+        }
         product
     }
 

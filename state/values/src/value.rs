@@ -118,6 +118,14 @@ impl DataType {
         matches!(self, Self::Vector(_) | Self::List(_))
     }
 
+    /// The type of a list's elements.
+    pub fn element(self) -> Option<Self> {
+        match self {
+            Self::List(element) => Some(element.data_type()),
+            _ => None,
+        }
+    }
+
     /// Whether its values can identify entities and events: their order and equality are exact.
     pub const fn can_be_key(self) -> bool {
         matches!(self, Self::Int64 | Self::String)

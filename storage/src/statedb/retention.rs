@@ -176,6 +176,7 @@ mod tests {
             annotations: Default::default(),
             indexes: Vec::new(),
             computed: Vec::new(),
+            joined: Vec::new(),
         };
         InstalledView {
             id: VIEW,

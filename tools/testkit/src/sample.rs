@@ -32,6 +32,7 @@ pub fn weather() -> InstalledView {
         annotations: Default::default(),
         indexes: Vec::new(),
         computed: Vec::new(),
+        joined: Vec::new(),
     };
     InstalledView {
         id: ViewId::new(1),

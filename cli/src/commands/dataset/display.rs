@@ -3,6 +3,7 @@
 use covey_cli_core::output::{Card, Listing, timestamp_json};
 use covey_proto::v1;
 use covey_proto::v1::spine::Kind;
+use covey_state::catalog::calendar::Calendar;
 use covey_state::time_span::format_time_span;
 use serde_json::{Map, Value as Json};
 
@@ -106,15 +107,25 @@ fn describe(spine: Kind) -> String {
             "file {}",
             file.artifact.map(|artifact| artifact.name).unwrap_or_default()
         ),
-        Kind::Grid(grid) => format!(
-            "grid over view {}, {} to {} every {}, {} per {} at horizons {:?}",
-            grid.view,
-            time(grid.from_micros),
-            time(grid.until_micros),
-            format_time_span(grid.every_micros),
-            grid.function,
-            format_time_span(grid.period_micros),
-            grid.horizons
-        ),
+        Kind::Grid(grid) => {
+            let (every, period) = match grid.calendar.clone().and_then(|it| Calendar::try_from(it).ok()) {
+                Some(calendar) => (
+                    format!("{} x {}", grid.every_periods, calendar.length()),
+                    calendar.to_string(),
+                ),
+                None => (
+                    format_time_span(grid.every_micros),
+                    format_time_span(grid.period_micros),
+                ),
+            };
+            format!(
+                "grid over view {}, {} to {} every {every}, {} per {period} at horizons {:?}",
+                grid.view,
+                time(grid.from_micros),
+                time(grid.until_micros),
+                grid.function,
+                grid.horizons
+            )
+        }
     }
 }

@@ -7,6 +7,7 @@ use covey_client::Client;
 use covey_files::{ColumnSelection, FormatOptions};
 use covey_proto::v1;
 use covey_proto::v1::spine::{FileSpine, GridSpine, Kind, ServedSpine, ViewSpine};
+use covey_state::catalog::calendar::PeriodLength;
 use covey_state::jobs::dataset::LabelFunction;
 use covey_state::{DataType, TimeSpan, Timestamp};
 
@@ -93,15 +94,21 @@ pub struct Build {
 /// Options that turn the spine view into a grid for forecasting.
 #[derive(Debug, clap::Args)]
 struct GridFlags {
-    /// Build a forecasting grid with target periods of this length: every entity of --spine-view at regular origins from --from
+    /// Build a forecasting grid with target periods of this length, such as 1d or 1mo: every entity of --spine-view at regular origins from --from
     #[arg(long, value_name = "LENGTH", requires_all = ["spine_view", "horizons"], conflicts_with_all = ["timestamp", "keep_ties"])]
-    period: Option<TimeSpan>,
+    period: Option<PeriodLength>,
     /// Target periods of each origin of a grid, separated by commas. Horizon 1 starts at the origin
     #[arg(long, value_name = "NUMBERS", value_delimiter = ',', requires = "period")]
     horizons: Vec<u32>,
     /// Time between the origins of a grid [default: --period]
     #[arg(long, value_name = "LENGTH", requires = "period")]
-    every: Option<TimeSpan>,
+    every: Option<PeriodLength>,
+    /// IANA time zone of a grid's periods, which then follow its calendar. Weeks start on Monday
+    #[arg(long, value_name = "ZONE", requires = "period")]
+    period_time_zone: Option<String>,
+    /// Date or local time at which some period of a grid's calendar begins
+    #[arg(long, value_name = "TIME", requires = "period")]
+    period_anchor: Option<String>,
     /// Function that aggregates the label over a target period: sum, count, mean, min, max or last [default: sum]
     #[arg(long, value_name = "FUNCTION", requires = "period")]
     label_function: Option<LabelFunction>,
@@ -120,19 +127,17 @@ impl Build {
     /// The specification. Uploads a file of examples.
     pub(super) async fn spec(self, client: &Client) -> Result<v1::DatasetSpec, CliError> {
         let timestamp = self.timestamp.unwrap_or_default();
-        let kind = match (self.spine_view, self.spine_file) {
+        let kind = match (self.spine_view, self.spine_file, self.grid.period) {
             _ if self.spine_deployment.is_some() => Kind::Served(ServedSpine {
                 deployment: self.spine_deployment.unwrap_or_default(),
                 from_micros: self.from.map(Timestamp::micros),
                 until_micros: self.until.map(Timestamp::micros),
                 recompute: self.recompute,
             }),
-            (Some(view), _) if self.grid.period.is_some() => Kind::Grid(GridSpine {
+            (Some(view), _, Some(period)) => Kind::Grid(GridSpine {
                 view,
                 from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
                 until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
-                every_micros: self.grid.every.or(self.grid.period).map_or(0, TimeSpan::micros),
-                period_micros: self.grid.period.map_or(0, TimeSpan::micros),
                 horizons: self.grid.horizons,
                 function: self
                     .grid
@@ -143,8 +148,15 @@ impl Build {
                 delay_micros: self.grid.label_delay.map_or(0, TimeSpan::micros),
                 skip_empty: self.grid.skip_empty,
                 skip_inactive: self.grid.skip_inactive,
+                ..GridSpine::with_periods(
+                    period,
+                    self.grid.every,
+                    self.grid.period_time_zone,
+                    self.grid.period_anchor.as_deref(),
+                )
+                .map_err(|error| CliError::usage(error.to_string(), "see `covey dataset build --help`"))?
             }),
-            (Some(view), _) => Kind::View(ViewSpine {
+            (Some(view), _, None) => Kind::View(ViewSpine {
                 keep_ties: self.keep_ties,
                 at_arrival: self.at_arrival,
                 filter: self.filter.unwrap_or_default(),
@@ -153,7 +165,7 @@ impl Build {
                 from_micros: self.from.map_or(i64::MIN, Timestamp::micros),
                 until_micros: self.until.map_or(i64::MAX, Timestamp::micros),
             }),
-            (None, Some(file)) => {
+            (None, Some(file), _) => {
                 let examples = Examples {
                     service: &self.service,
                     timestamp: &timestamp,
@@ -163,7 +175,7 @@ impl Build {
                 let artifact = Some(examples.upload(client, &file).await?);
                 Kind::File(FileSpine { artifact, timestamp })
             }
-            (None, None) => {
+            (None, None, _) => {
                 return Err(CliError::usage(
                     "no spine is given",
                     "add --spine-view, --spine-file or --spine-deployment",

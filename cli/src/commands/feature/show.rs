@@ -87,6 +87,8 @@ pub(super) fn view(catalog: &v1::Catalog, name: &str, output: Output) -> Result<
         .map(|it| format!("{} = {}", it.name, it.expression))
         .collect();
     let card = if computed.is_empty() { card } else { card.with("computed", computed) };
+    let joined: Vec<String> = view.joined.iter().map(describe_join).collect();
+    let card = if joined.is_empty() { card } else { card.with("joined", joined) };
     let card = match installed.fill {
         None => card,
         Some(fill) => {
@@ -157,6 +159,21 @@ pub(super) fn freshness(profile: &v1::ViewProfile, output: Output) {
 }
 
 /// Describes a window aggregate.
+fn describe_join(join: &v1::JoinedColumn) -> String {
+    let keys: Vec<&str> = join.keys.values().map(String::as_str).collect();
+    let text = format!(
+        "{} = {} of {} by {}",
+        join.name,
+        join.column,
+        join.view,
+        keys.join(", ")
+    );
+    match join.tolerance_micros {
+        0 => text,
+        micros => format!("{text} within {}", format_time_span(micros)),
+    }
+}
+
 fn describe_aggregate(aggregate: &Aggregate) -> String {
     let Aggregate { column, function, .. } = aggregate;
     let mut text = match function {
@@ -177,7 +194,9 @@ fn describe_aggregate(aggregate: &Aggregate) -> String {
             format_time_span(aggregate.half_life_micros)
         );
     }
-    if aggregate.offset_micros > 0 {
+    if let Some(tumbling) = &aggregate.tumbling {
+        text += &format!(" with periods of {}", tumbling.calendar);
+    } else if aggregate.offset_micros > 0 {
         text += &format!(" ending {} earlier", format_time_span(aggregate.offset_micros));
     }
     if let Some(step) = aggregate.step_micros {

@@ -1,18 +1,20 @@
 //! YAML definitions of entities and feature views.
 
+use std::collections::BTreeMap;
+
 use covey_proto::v1;
 use covey_state::TimeSpan;
 use covey_state::catalog::Column;
-use covey_state::catalog::window::{ALL_ROWS, Aggregate, Function, LIFETIME_MICROS};
+use covey_state::catalog::window::{ALL_ROWS, Function};
 use covey_state::time_span::HOUR;
 use covey_state::value::{DataType, Value};
 use schemars::JsonSchema;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer};
 
+use super::aggregate::AggregateDefinition;
 use super::document::empty_is_default;
 use super::event_roles::EventsDefinition;
-use super::schema::aliases;
 use super::service::TransformationDefinition;
 use super::vector_index::IndexDefinition;
 
@@ -164,61 +166,36 @@ impl ColumnDefinition {
     }
 }
 
+/// A column or join key that a derived view looks up in another view.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
-#[schemars(transform = aliases("count", &["k", "n", "last"]))]
-struct AggregateDefinition {
-    column: String,
-    function: Function,
-    window: WindowLength,
-    offset: Option<TimeSpan>,
-    #[serde(rename = "where", default, deserialize_with = "empty_is_default")]
-    condition: String,
-    quantile: Option<f64>,
-    #[serde(alias = "k", alias = "n", alias = "last")]
-    count: Option<u16>,
-    half_life: Option<TimeSpan>,
-    step: Option<TimeSpan>,
-    #[serde(default, deserialize_with = "empty_is_default")]
+struct JoinedDefinition {
     name: String,
+    view: String,
+    /// Defaults to the name.
+    column: Option<String>,
+    /// Maps all join keys of the other view to columns of this one.
+    keys: BTreeMap<String, String>,
+    tolerance: Option<TimeSpan>,
 }
 
-/// A duration or `lifetime`.
-#[derive(Debug, Deserialize, JsonSchema)]
-#[serde(try_from = "String")]
-#[schemars(extend("pattern" = "^([0-9]+(ms|s|m|h|d|D|w|W)|lifetime)$"))]
-struct WindowLength(i64);
-
-impl TryFrom<String> for WindowLength {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        match text.as_str() {
-            "lifetime" => Ok(Self(LIFETIME_MICROS)),
-            _ => text.parse().map(|span: TimeSpan| Self(span.micros())),
-        }
+impl JoinedDefinition {
+    fn into_wire(self) -> Result<v1::JoinedColumn, String> {
+        Ok(v1::JoinedColumn {
+            column: self.column.unwrap_or_else(|| self.name.clone()),
+            name: self.name,
+            view: self.view,
+            keys: self.keys,
+            tolerance_micros: tolerance_micros(self.tolerance)?,
+        })
     }
 }
 
-impl AggregateDefinition {
-    fn into_wire(self) -> Result<v1::Aggregate, String> {
-        let plain = Aggregate::new(&self.column, self.function, self.window.0);
-        let message = v1::Aggregate {
-            condition: self.condition,
-            quantile: self.quantile.unwrap_or(0.0),
-            step_micros: self.step.map_or(0, TimeSpan::micros),
-            offset_micros: self.offset.map_or(0, TimeSpan::micros),
-            name: self.name,
-            count: self.count.unwrap_or(0).into(),
-            half_life_micros: self.half_life.map_or(0, TimeSpan::micros),
-            ..v1::Aggregate::from(plain)
-        };
-        // The round trip normalizes the condition, so that it compares equal to the stored one.
-        let aggregate = Aggregate::try_from(message);
-        let mut aggregate =
-            aggregate.map_err(|error| format!("aggregate over `{}`: {error}", self.column))?;
-        aggregate.step_micros = aggregate.step_micros.or(aggregate.fitting_step());
-        Ok(aggregate.into())
+/// On the wire, 0 stands for no tolerance.
+pub(super) fn tolerance_micros(tolerance: Option<TimeSpan>) -> Result<i64, String> {
+    match tolerance.map(TimeSpan::micros) {
+        Some(0) => Err("field `tolerance` is 0s, so no row would be joined; omit it for no limit".to_owned()),
+        micros => Ok(micros.unwrap_or(0)),
     }
 }
 
@@ -262,6 +239,9 @@ pub(super) struct ViewDefinition {
     /// In a derived view, the expressions of the columns and join keys that are computed.
     #[serde(default, deserialize_with = "empty_is_default")]
     computed: Vec<TransformationDefinition>,
+    /// In a derived view, the columns and join keys that are looked up in other views.
+    #[serde(default, deserialize_with = "empty_is_default")]
+    joined: Vec<JoinedDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
     aggregates: Vec<AggregateDefinition>,
     #[serde(default, deserialize_with = "empty_is_default")]
@@ -289,8 +269,12 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
             .into_iter()
             .map(ColumnDefinition::into_wire)
             .collect::<Result<_, _>>()?;
-        let aggregates = view.aggregates.into_iter().map(AggregateDefinition::into_wire);
-        let aggregates = aggregates.collect::<Result<_, _>>()?;
+        let mut aggregates = Vec::new();
+        for aggregate in &view.aggregates {
+            aggregates.extend(aggregate.to_wire()?);
+        }
+        let joined = view.joined.into_iter().map(JoinedDefinition::into_wire);
+        let joined = joined.collect::<Result<_, _>>()?;
         let computed = view.computed.into_iter().map(|it| it.into_wire("computed field"));
         let computed = computed.collect::<Result<_, _>>()?;
         Ok(Self {
@@ -310,6 +294,7 @@ impl TryFrom<ViewDefinition> for v1::FeatureView {
                 .map_or(FUTURE_TOLERANCE_DEFAULT, TimeSpan::micros),
             aggregates,
             computed,
+            joined,
         })
     }
 }
@@ -340,7 +325,7 @@ mod tests {
             offset_micros: 2_000_000,
             lifetime: false,
             count: 0,
-            half_life_micros: 0,
+            ..v1::Aggregate::default()
         };
         assert_eq!(view(text).unwrap().aggregates, [expected]);
         let count_of = |text| view(text).unwrap().aggregates[0].count;

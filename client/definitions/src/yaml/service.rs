@@ -1,15 +1,16 @@
 //! `kind: FeatureService`: the YAML definition of a model's features.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use covey_proto::convert::expression::parse;
 use covey_proto::v1;
-use covey_state::DataType;
 use covey_state::catalog::RequestFeature;
+use covey_state::{DataType, TimeSpan};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::catalog::data_type;
+use super::catalog::{data_type, tolerance_micros};
 use super::document::empty_is_default;
 
 use crate::Kind;
@@ -24,6 +25,10 @@ struct SelectionDefinition {
     role: String,
     #[serde(default, deserialize_with = "empty_is_default")]
     keys: BTreeMap<String, String>,
+    /// Columns are null if their row is older than this.
+    tolerance: Option<TimeSpan>,
+    /// If a list feature supplies the join key, the position of the element, from 1.
+    element: Option<NonZeroU32>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -86,11 +91,15 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
                     .to_owned(),
             );
         }
-        let view = |each: SelectionDefinition| v1::ViewSelection {
-            view: each.view,
-            features: each.features,
-            role: each.role,
-            keys: each.keys,
+        let view = |each: SelectionDefinition| {
+            Ok(v1::ViewSelection {
+                view: each.view,
+                features: each.features,
+                role: each.role,
+                keys: each.keys,
+                tolerance_micros: tolerance_micros(each.tolerance)?,
+                element: each.element.map_or(0, NonZeroU32::get),
+            })
         };
         let request = |each: RequestDefinition| {
             v1::RequestFeature::from(RequestFeature {
@@ -107,7 +116,11 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
             description: service.description,
             owner: service.owner,
             tags: service.tags,
-            views: service.views.into_iter().map(view).collect(),
+            views: service
+                .views
+                .into_iter()
+                .map(view)
+                .collect::<Result<_, String>>()?,
             request: service.request.into_iter().map(request).collect(),
         })
     }

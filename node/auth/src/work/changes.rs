@@ -12,7 +12,7 @@ use covey_state::ClusterFeature;
 use covey_state::access::project::project_of;
 use covey_state::access::{Action, Object, ObjectKind};
 use covey_state::catalog::revision::ServiceRef;
-use covey_state::catalog::{FeatureService, is_lookup_key};
+use covey_state::catalog::{FeatureService, FeatureView, is_lookup_key};
 use covey_state::governance::graph::Dependent as _;
 use covey_state::governance::lifecycle::Declarations;
 use covey_state::governance::lineage::{Owner, PiiColumn};
@@ -113,6 +113,9 @@ impl<'a> ChangeAccess<'a> {
             for service in &declared.services {
                 self.service(&control, service)?;
             }
+            for view in &declared.views {
+                self.joins(&control, view)?;
+            }
             let mut changed: Vec<&FeatureService> = declared.services.iter().collect();
             changed.retain(|it| control.services.get(&it.name) != Some(*it));
             changed.extend(with_changed_views(&control, declared));
@@ -197,6 +200,22 @@ impl<'a> ChangeAccess<'a> {
     fn gets_features(self, spec: &Deployment) -> bool {
         let object = Object::named(ObjectKind::Deployment, &spec.name);
         self.visibility.allows(Action::Predict, &object) || self.visibility.allows(Action::Read, &object)
+    }
+
+    /// Checks the new joined columns of a view, whose readers need no permission on the other view.
+    fn joins(self, control: &ControlState, view: &FeatureView) -> Result<(), Failure> {
+        let stored = control.views.get(&view.name).map(|it| &it.definition);
+        for join in &view.joined {
+            if stored.is_none_or(|it| !it.joined.contains(join)) {
+                let why = format!("view `{}` joins its column `{}`", view.name, join.column);
+                self.require(
+                    Action::Read,
+                    Object::named(ObjectKind::View, join.view.clone()),
+                    &why,
+                )?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks the edges of a service, and its new lookups by a PII column.

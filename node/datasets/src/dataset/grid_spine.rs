@@ -118,6 +118,10 @@ pub(super) fn prepare(
         let reason = "it needs cluster version 3: finalize the upgrade first";
         return Err(Failure::invalid("spine.grid", reason));
     }
+    if grid.calendar.is_some() && version.lacks(ClusterFeature::ComputedFeatures) {
+        let reason = "months, a time zone and an anchor need cluster version 5: finalize the upgrade first";
+        return Err(Failure::invalid("spine.grid", reason));
+    }
     if spec.sampling.is_some() {
         let reason = "a grid spine has numeric labels, which cannot be sampled";
         return Err(Failure::invalid("negative_sampling", reason));
@@ -221,7 +225,7 @@ impl GridExamples {
         let reason = format!(
             "it has about {estimate} examples, from {entities} entities, {origins} origins and {horizons} horizons, but the limit is \
              {ROWS_MAX}; `every` is {}: lengthen it, or shorten the time range",
-            format_time_span(self.query.grid.every_micros)
+            every(&self.query.grid)
         );
         Err(Failure::invalid("spine.grid", reason))
     }
@@ -296,7 +300,9 @@ impl GridExamples {
             origins: origins.clone(),
             ..self.query.clone()
         });
-        let query = if self.is_strict {
+        let query = if let Some(calendar) = &self.query.grid.calendar {
+            BulkQuery::CalendarGrid(query, self.query.grid.options, calendar.clone())
+        } else if self.is_strict {
             BulkQuery::StrictGrid(query, self.query.grid.options)
         } else {
             BulkQuery::Grid(query)
@@ -339,7 +345,7 @@ impl GridExamples {
             let origin = grid.origin(chunk.origins.start + index as u64);
             let horizon = grid.horizons[offset];
             let target_time = grid.target_time(origin, horizon);
-            let date = self.has_date.then(|| date_number(target_time));
+            let date = self.has_date.then(|| date_number(grid.local_time(target_time)));
             let added = [Value::Int64(horizon.into()), Value::Timestamp(target_time)]
                 .into_iter()
                 .chain(date);
@@ -428,7 +434,15 @@ fn example_schema(
     })
 }
 
-/// The UTC date as `YYYYMMDD`.
+/// The distance between origins as text.
+fn every(grid: &GridSpine) -> String {
+    match &grid.calendar {
+        Some(calendar) => format!("{} x {}", calendar.every, calendar.periods.length()),
+        None => format_time_span(grid.every_micros),
+    }
+}
+
+/// The date as `YYYYMMDD`.
 fn date_number(time: Timestamp) -> Value {
     let text = format_timestamp(time.micros());
     let digits: String = text.split(['-', 'T']).take(3).collect();

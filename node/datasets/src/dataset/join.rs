@@ -400,7 +400,7 @@ fn key_columns(
         let views = plan.views.iter().zip(features);
         let mut named = views.flat_map(|(view, columns)| plan.names[view.first..].iter().zip(columns));
         keys.push(match named.find(|(name, _)| **name == key.name) {
-            Some((_, column)) => (Arc::clone(column), key.data_type),
+            Some((name, column)) => (looked_up_key(plan, view, name, column)?, key.data_type),
             None => {
                 let (position, data_type) = schema.find(&key.name)?;
                 (Arc::clone(examples.column(position)), data_type)
@@ -408,6 +408,23 @@ fn key_columns(
         });
     }
     Ok(keys)
+}
+
+/// The join key that a feature of an earlier stage supplies: its value, or an element of its list.
+fn looked_up_key(
+    plan: &ServicePlan,
+    view: &ViewPlan,
+    name: &str,
+    column: &ArrayRef,
+) -> Result<ArrayRef, Failure> {
+    let position = plan.names.iter().position(|it| it == name);
+    let Some((list, _)) = position.map(|it| plan.data_types[it]).zip(view.element) else {
+        return Ok(Arc::clone(column));
+    };
+    let keys = view
+        .listed_keys(&arrays::values(column, list)?)
+        .unwrap_or_default();
+    Ok(covey_files::arrow_array(name, view.keys[0].data_type, &keys)?)
 }
 
 /// Consecutive grouped rows in one group.

@@ -14,7 +14,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::service_plan::FeatureSource;
 use covey_runtime::{group_client, memory};
 use covey_state::entity::EntityKey;
-use covey_state::jobs::dataset::GridOptions;
+use covey_state::jobs::dataset::{GridCalendar, GridOptions};
 use covey_state::rows::read::ReadTime;
 use covey_state::{DataType, Fault, Record, StateReader, ViewId};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
@@ -38,6 +38,8 @@ pub enum BulkQuery {
     Grid(Box<GridQuery>),
     /// Since cluster version 4: like [`Self::Grid`], but a period with only null labels has no sum.
     StrictGrid(Box<GridQuery>, GridOptions),
+    /// Since cluster version 5: like [`Self::StrictGrid`], on the calendar that the encoding of a grid omits.
+    CalendarGrid(Box<GridQuery>, GridOptions, Box<GridCalendar>),
 }
 
 /// The reply to a [`BulkQuery`].
@@ -65,14 +67,16 @@ impl BulkQuery {
         match self {
             Self::Examples(query) => query.page.view,
             Self::Features(features) => features.read.view.id,
-            Self::Grid(query) | Self::StrictGrid(query, _) => query.view,
+            Self::Grid(query) | Self::StrictGrid(query, _) | Self::CalendarGrid(query, ..) => query.view,
         }
     }
 
     /// An upper bound on the reply's memory, excluding the strings of features.
     pub(super) fn reply_bytes(&self) -> u64 {
         match self {
-            Self::Examples(_) | Self::Grid(_) | Self::StrictGrid(..) => spine::PAGE_BYTES_MAX as u64,
+            Self::Examples(_) | Self::Grid(_) | Self::StrictGrid(..) | Self::CalendarGrid(..) => {
+                spine::PAGE_BYTES_MAX as u64
+            }
             Self::Features(FeatureRead { read, .. }) => {
                 memory::estimate_table(read.rows.len(), read.sources.len())
             }
@@ -91,6 +95,11 @@ impl BulkQuery {
             Self::Features(read) => BulkReply::Features(read.execute(group, through, reserve)?),
             Self::Grid(query) => BulkReply::Grid(query.scan(group, None, through, reserve)?),
             Self::StrictGrid(query, options) => {
+                BulkReply::Grid(query.scan(group, Some(*options), through, reserve)?)
+            }
+            Self::CalendarGrid(query, options, calendar) => {
+                let mut query = query.clone();
+                query.grid.calendar = Some(calendar.clone());
                 BulkReply::Grid(query.scan(group, Some(*options), through, reserve)?)
             }
         })

@@ -38,7 +38,12 @@ pub(super) fn has_moved(
         | Query::Current(_)
         | Query::Nearest(_)
         | Query::FilteredNearest(_)
-        | Query::Bulk(BulkQuery::Examples(_) | BulkQuery::Grid(_) | BulkQuery::StrictGrid(..)) => true,
+        | Query::Bulk(
+            BulkQuery::Examples(_)
+            | BulkQuery::Grid(_)
+            | BulkQuery::StrictGrid(..)
+            | BulkQuery::CalendarGrid(..),
+        ) => true,
     })
 }
 

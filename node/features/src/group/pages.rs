@@ -141,7 +141,9 @@ fn turn_page(query: &mut Query, reply: &Reply) -> bool {
             query.cursor.is_some()
         }
         (
-            Query::Bulk(BulkQuery::Grid(query) | BulkQuery::StrictGrid(query, _)),
+            Query::Bulk(
+                BulkQuery::Grid(query) | BulkQuery::StrictGrid(query, _) | BulkQuery::CalendarGrid(query, ..),
+            ),
             Reply::Bulk(BulkReply::Grid(page)),
         ) => {
             if page.has_more

@@ -59,7 +59,7 @@ pub(super) fn key_columns<'a>(
                 format!("join key `{name}` ({data_type}) of view `{view}` is missing; given: {given}");
             Failure::invalid("entities", reason)
         })?;
-        columns.push(Cow::Borrowed(column));
+        columns.push(plan.listed_keys(column).map_or(Cow::Borrowed(column), Cow::Owned));
     }
     Ok(KeyColumns { plan, columns })
 }

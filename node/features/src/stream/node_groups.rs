@@ -7,16 +7,19 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_runtime::metrics::Maintenance;
+use covey_runtime::service_plan::FeatureSource;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::last_copies::EventCopy;
-use covey_state::{Command, GroupId, Key, Record, ViewId};
+use covey_state::rows::read::ReadTime;
+use covey_state::{Command, GroupId, Key, Record, Value, ViewId};
 use covey_streams::erased::search::{ErasedPage, ErasedSearch};
 use covey_streams::events::StoredEvents;
+use covey_streams::joins::JoinedRow;
 use covey_streams::{Applied, Call, Catalog, Groups, Scan};
 use tokio::time::Instant;
 
-use crate::group::{Bounds, Query, Reply, run_queries};
+use crate::group::{Bounds, Query, Reply, ViewRead, run_queries};
 use crate::installer;
 
 /// This node's group client, for one caller.
@@ -137,6 +140,35 @@ impl Groups for NodeGroups {
         })
     }
 
+    fn read_joined(
+        &self,
+        view: &InstalledView,
+        column: usize,
+        rows: Vec<(GroupId, Vec<JoinedRow>)>,
+    ) -> Call<'_, Vec<Vec<Value>>> {
+        let view = Arc::new(view.clone());
+        let mut queries = Vec::new();
+        for (group, rows) in rows {
+            let rows = rows
+                .into_iter()
+                .map(|(entity, at)| (entity, ReadTime::Before(at)));
+            let read = ViewRead::from_rows(
+                Arc::clone(&view),
+                [FeatureSource::Column(column)].into(),
+                rows.collect(),
+            );
+            queries.push((
+                group,
+                Bounds::fresh(Consistency::Linearizable),
+                Query::Vectors(vec![read]),
+            ));
+        }
+        call(async move {
+            let replies = run_queries(&self.ctx, &self.caller.attempt(), queries).await?;
+            replies.into_iter().map(|(reply, _)| column_of(reply)).collect()
+        })
+    }
+
     fn find_erased(&self, group: GroupId, search: ErasedSearch) -> Call<'_, ErasedPage> {
         let bounds = Bounds::fresh(Consistency::Linearizable);
         let queries = vec![(group, bounds, Query::Erased(Box::new(search)))];
@@ -192,10 +224,19 @@ fn call<'a, T>(future: impl Future<Output = Result<T, Failure>> + Send + 'a) -> 
     Box::pin(async { Ok(future.await?) })
 }
 
+fn column_of(reply: Reply) -> Result<Vec<Value>, Failure> {
+    let column = match reply {
+        Reply::Vectors(mut reads) => reads.pop().and_then(|mut it| it.columns.pop()),
+        _ => None,
+    };
+    column.ok_or_else(|| Failure::internal("reading a joined view", "unexpected reply type from a group"))
+}
+
 fn events_of(reply: Reply) -> Result<StoredEvents, Failure> {
     match reply {
         Reply::Events(events) => Ok(events),
-        Reply::LostEvents(events, lost, withheld) => Ok(StoredEvents {
+        Reply::LostEvents(events, lost, withheld, joined) => Ok(StoredEvents {
+            joined,
             lost,
             withheld,
             ..events

@@ -86,8 +86,8 @@ export class Names {
   }
 
   /** Adds a view if it has the windows of `events.by(KEYS)`. @param {any} view @param {any} entity */
-  #addGroup({ name: view, stream = '', description, aggregates, computed }, entity) {
-    const formulas = list(computed).map(({ name }) => name);
+  #addGroup({ name: view, stream = '', description, aggregates, computed, joined }, entity) {
+    const formulas = [...list(computed), ...list(joined)].map(({ name }) => name);
     const stored = list(entity?.joinKeys).map(({ name }) => name);
     const described = stored.map((name) => (formulas.includes(name) ? name : this.feature(name)));
     if (!this.#offered.has(stream) || description !== `Windows over ${local(stream)} by ${described.join(', ')}`) return;

@@ -19,10 +19,10 @@ use covey_state::catalog::window::{Aggregate, Function};
 use covey_state::catalog::{InstalledView, ViewSelection};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::kinds::WindowValue;
-use covey_state::rows::derivation::EventRow;
 use covey_state::serving::receipt::key_digest;
 use futures::future::try_join_all;
 
+use super::event_log::ErasedEvents;
 use super::records::{find, unexpected_response};
 use super::{Report, Run, streams};
 
@@ -49,7 +49,6 @@ impl Copies {
         let (own, others) = streams::covered(run);
         for stream in [own, others].concat() {
             let events = run.events.iter().find(|it| it.stream == stream.definition.name);
-            let rows = events.map(|it| it.rows.as_slice()).unwrap_or_default();
             let mut features = Vec::new();
             for (definitions, _) in &run.lineage.services {
                 let service = &definitions.service.name;
@@ -59,7 +58,7 @@ impl Copies {
             let fields = features.iter().map(|(_, _, field)| field);
             let whole = events.map(|it| it.whole.clone()).unwrap_or_default();
             // The index has no computed values, and the search for the others must not lose it.
-            let candidates = values_of(run, stream, rows, fields).into_iter();
+            let candidates = values_of(run, stream, events, fields).into_iter();
             let (computed, stored) = candidates.partition(|(field, _)| field.is_computed());
             let mut values = erased_values(run, stream, whole.clone(), stored).await?;
             values.extend(erased_values(run, stream, whole, computed).await?);
@@ -69,9 +68,11 @@ impl Copies {
                     known.entry(name).or_default().extend(texts.iter().cloned());
                 }
             }
-            all.holders.extend(holders_of(run, stream, rows));
+            all.holders
+                .extend(events.map(|it| holders_of(run, stream, it)).unwrap_or_default());
         }
         for (definitions, _) in &run.lineage.services {
+            all.add_listed_keys(run, definitions);
             let service = &definitions.service;
             let copied = all.by_service.get(&service.name);
             let mut computed = service.transformations.iter();
@@ -80,6 +81,28 @@ impl Copies {
             }
         }
         Ok(all)
+    }
+
+    /// Adds the entities' join keys to the list features by whose elements a service reads their views.
+    fn add_listed_keys(&mut self, run: &Run<'_>, definitions: &ServiceRevision) {
+        for selection in definitions.service.views.iter().filter(|it| it.element.is_some()) {
+            if definitions
+                .views
+                .get(&selection.view)
+                .is_some_and(|it| run.target.owns(it))
+            {
+                let known = self
+                    .by_service
+                    .entry(definitions.service.name.clone())
+                    .or_default();
+                for list in selection.lookup_keys() {
+                    known
+                        .entry(list.clone())
+                        .or_default()
+                        .extend(run.target.keys.iter().flatten().cloned());
+                }
+            }
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -145,16 +168,16 @@ fn filters(features: &FeatureValues) -> Vec<RowFilter> {
 }
 
 /// The digests of the entities under which the stream's views have the events.
-fn holders_of(run: &Run<'_>, stream: &InstalledView, rows: &[EventRow]) -> BTreeSet<u64> {
+fn holders_of(run: &Run<'_>, stream: &InstalledView, events: &ErasedEvents) -> BTreeSet<u64> {
     let mut digests = BTreeSet::new();
     for view in derived(run.catalog.views.values(), &stream.definition.name) {
         let fields = view.join_keys.iter().map(|key| stream.origin_of(view, &key.name));
         let Some(fields) = fields.collect::<Option<Vec<Origin>>>() else {
             continue;
         };
-        for row in rows {
+        for row in &events.rows {
             let id = row.id_values();
-            let text = |field: &Origin| key_text(&field.value(&id, &row.values, row.event_time));
+            let text = |field: &Origin| key_text(&field.value(row.with_lookups(&id, &events.joined)));
             let key: Option<Vec<String>> = fields.iter().map(text).collect();
             digests.extend(key.map(|key| key_digest(&view.definition.entity, &key)));
         }
@@ -226,7 +249,7 @@ fn repeats_values(window: &Aggregate) -> bool {
 fn values_of<'a>(
     run: &Run<'_>,
     stream: &InstalledView,
-    rows: &[EventRow],
+    events: Option<&ErasedEvents>,
     fields: impl Iterator<Item = &'a Origin>,
 ) -> FieldValues {
     let expires = stream.retained_since(run.ctx.clock.now()).is_some();
@@ -243,12 +266,11 @@ fn values_of<'a>(
         {
             texts.extend(scan.keys.keys().flatten().cloned());
         }
-        for row in rows {
-            texts.extend(value_texts(&field.value(
-                &row.id_values(),
-                &row.values,
-                row.event_time,
-            )));
+        if let Some(events) = events {
+            for row in &events.rows {
+                let id = row.id_values();
+                texts.extend(value_texts(&field.value(row.with_lookups(&id, &events.joined))));
+            }
         }
         all.push((field.clone(), texts));
     }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_datasets::dataset;
 use covey_datasets::dataset::row_search::RowFilter;
 use covey_features::group::{Search, TraceMatches, logged_events};
+use covey_features::stream::kept_values;
 use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
@@ -16,6 +17,7 @@ use covey_state::jobs::dataset::Spine;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionSpec;
 use covey_state::rows::derivation::EventRow;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::serving::receipt::key_digest;
 use covey_state::{GroupId, Timestamp};
 
@@ -45,6 +47,8 @@ pub(super) struct ErasedEvents {
     pub(super) whole: BTreeSet<EntityKey>,
     /// The rows that refer to the entities.
     pub(super) rows: Vec<EventRow>,
+    /// The lookups of their events.
+    pub(super) joined: BTreeMap<EntityKey, JoinedValues>,
     /// The names of its join keys.
     names: Vec<String>,
     /// By the digest of the stream and the ID.
@@ -63,6 +67,7 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
             names: stream.join_keys.iter().map(|key| key.name.clone()).collect(),
             whole: BTreeSet::new(),
             rows: Vec::new(),
+            joined: BTreeMap::new(),
             events: BTreeMap::new(),
             receipt_digests: BTreeSet::new(),
         };
@@ -83,6 +88,8 @@ pub(super) async fn find(run: &Run<'_>) -> Result<Vec<ErasedEvents>, Failure> {
                 });
             }
         }
+        let ids = found.rows.iter().map(|row| row.id.clone()).collect();
+        found.joined = kept_values(run.ctx, run.caller, stream, ids).await?;
         all.push(found);
     }
     all.retain(|it| !it.events.is_empty());

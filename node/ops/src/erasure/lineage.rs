@@ -47,7 +47,8 @@ impl KeyColumns {
     /// The columns of a service's requests and feature vectors.
     pub(super) fn of_service(target: &Target, definitions: &ServiceRevision) -> Self {
         let mut columns = Self::default();
-        for selection in &definitions.service.views {
+        // The keys in a list are searched like the copies in a window.
+        for selection in definitions.service.views.iter().filter(|it| it.element.is_none()) {
             if let Some(view) = definitions.views.get(&selection.view) {
                 columns.add_view(target, view, Some(selection));
             }

@@ -143,6 +143,23 @@ fn key_columns<'a>(run: &Run<'_>, view: &'a InstalledView) -> Vec<&'a str> {
             }
         }
     }
+    for reader in run
+        .catalog
+        .views
+        .values()
+        .filter(|it| it.definition.stream == view.definition.stream)
+    {
+        for join in &reader.stored().joined {
+            if run
+                .catalog
+                .views
+                .get(&join.view)
+                .is_some_and(|it| run.target.owns(it))
+            {
+                names.extend(join.keys.values().map(String::as_str));
+            }
+        }
+    }
     // The request has said that the IDs of other streams are unrelated, although they have the same name.
     if run.target.is_exclusive() && is_of_other_stream(run, view) {
         names.retain(|name| view.definition.event_key.iter().all(|key| key != name));

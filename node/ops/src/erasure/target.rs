@@ -158,7 +158,7 @@ impl Target {
         let pinned = catalog.revisions.values().flat_map(BTreeMap::values);
         for service in catalog.services.values().chain(pinned.map(|it| &it.service)) {
             for selection in &service.views {
-                if self.has_view(&selection.view) {
+                if self.has_view(&selection.view) && selection.element.is_none() {
                     let names = self.names.iter().map(|name| selection.key_name(name).to_owned());
                     let project = project_of(&service.name);
                     let names = names.collect::<Vec<String>>();

@@ -19,7 +19,8 @@ impl ServicePlan {
                 Some(it) => format!("={}", Fingerprint::of(&(&it.expression, it.is_rounded))),
                 None => self.identify(name, &found),
             };
-            let keys: Vec<String> = read.keys.iter().map(|it| key(&it.name)).collect();
+            let mut keys: Vec<String> = read.keys.iter().map(|it| key(&it.name)).collect();
+            keys.extend(read.element.map(|it| format!("[{it}]")));
             let view = &*read.view;
             let declared = &read.view.definition;
             for (position, source) in (read.first..).zip(read.sources.iter()) {

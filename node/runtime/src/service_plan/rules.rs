@@ -131,7 +131,8 @@ impl ServicePlan {
         let keys: Vec<JoinKey> = read.keys.iter().map(key).collect();
         self.views.push(ViewPlan {
             view: Arc::clone(&read.view),
-            stage: self.stage_after(&keys)?,
+            stage: self.stage_after(&keys, read.element)?,
+            element: read.element,
             keys,
             computed_keys: read.computed_keys.clone(),
             sources: sources.into(),

@@ -8,6 +8,7 @@ use covey_state::catalog::is_lookup_key;
 use covey_state::entity::JoinKey;
 use covey_state::jobs::dataset::Spine;
 use covey_state::registry::SignatureField;
+use covey_state::{DataType, Value};
 
 use super::{ServicePlan, ViewPlan};
 use crate::error::Failure;
@@ -24,6 +25,16 @@ impl ViewPlan {
     /// The request columns that select its entity: its join keys, and the inputs of the computed ones.
     pub fn selectors(&self) -> impl Iterator<Item = &String> {
         self.request_keys().map(|key| &key.name).chain(self.key_inputs())
+    }
+
+    /// The join key in each value of a list feature, if it is read by an [element](Self::element) of one.
+    pub fn listed_keys(&self, lists: &[Value]) -> Option<Vec<Value>> {
+        let index = usize::try_from(self.element?).ok()?.checked_sub(1)?;
+        let key = |value: &Value| match value {
+            Value::List(list) => list.values().nth(index).unwrap_or(Value::Null),
+            _ => Value::Null,
+        };
+        Some(lists.iter().map(key).collect())
     }
 
     /// The join keys that features of earlier stages supply.
@@ -58,12 +69,13 @@ impl ServicePlan {
     }
 
     /// The stage of a view with these join keys, which follows the views in the plan.
-    pub(super) fn stage_after(&self, keys: &[JoinKey]) -> Result<usize, Failure> {
+    pub(super) fn stage_after(&self, keys: &[JoinKey], element: Option<u32>) -> Result<usize, Failure> {
         let mut stage = 0;
         for JoinKey { name, data_type } in keys.iter().filter(|key| is_lookup_key(&key.name)) {
+            let supplied = |found: DataType| if element.is_some() { found.element() } else { Some(found) };
             let position = self
                 .position(name)
-                .filter(|at| self.data_types[*at] == *data_type);
+                .filter(|at| supplied(self.data_types[*at]) == Some(*data_type));
             let supplier = position.and_then(|at| {
                 let has_feature =
                     |view: &&ViewPlan| (view.first..view.first + view.sources.len()).contains(&at);

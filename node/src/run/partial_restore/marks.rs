@@ -23,6 +23,8 @@ pub(super) fn detach(
     let mut marked = original.clone();
     marked.computed.clear();
     copy.computed.clear();
+    marked.joined.clear();
+    copy.joined.clear();
     for (column, copied) in marked.columns.iter_mut().zip(&mut copy.columns) {
         column.pii |= is_personal(&column.name);
         copied.pii = column.pii;

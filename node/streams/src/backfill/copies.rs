@@ -207,7 +207,7 @@ impl<'a> Comparison<'a> {
                 for copy in by_id.remove(&event.id).unwrap_or_default() {
                     let mut entities = event
                         .rows()
-                        .filter_map(|(at, it)| self.projection.entity(&event.id_values, it, at));
+                        .filter_map(|(at, it)| self.projection.entity(event.row(at, it)));
                     let difference = Difference {
                         is_lost: copy.state().index > event.last_stored_write(),
                         is_ahead: copy.state().index > event.last_write(),

@@ -12,6 +12,7 @@ use covey_state::entity::EntityKey;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::EventRow;
 use covey_state::rows::event::{Event, EventVersion};
+use covey_state::rows::joined_values::JoinedValues;
 
 use crate::{Error, Projection, StreamEvent};
 
@@ -38,6 +39,8 @@ pub struct Found {
     decided: BTreeMap<EntityKey, Decided>,
     /// All rows of these events.
     rows: Vec<EventRow>,
+    /// The lookups of their events.
+    joined: BTreeMap<EntityKey, JoinedValues>,
 }
 
 /// An event's record in the stream.
@@ -196,6 +199,9 @@ impl Found {
             values: values.clone(),
         });
         self.rows.extend(rows);
+        if !event.joined.is_empty() {
+            self.joined.insert(event.id.clone(), event.joined.clone());
+        }
     }
 
     /// The versions to erase of the events that are not erased whole.
@@ -211,7 +217,7 @@ impl Found {
         let mut events = Events::new();
         for row in &self.rows {
             let id = row.id_values();
-            let entity = projection.entity(&id, &row.values, row.event_time);
+            let entity = projection.entity(row.with_lookups(&id, &self.joined));
             events.extend(entity.map(|entity| (entity, projection.event(&id))));
         }
         Ok(events)

@@ -1,6 +1,6 @@
 //! The aggregates of a feature view.
 
-use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS, condition};
+use covey_state::catalog::window::{Aggregate, Function, LIFETIME_MICROS, Tumbling, condition};
 
 use crate::convert::InvalidField;
 use crate::v1;
@@ -31,6 +31,8 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             Ok(v1::AggregateFunction::DecayedSum) => Function::DecayedSum,
             Ok(v1::AggregateFunction::DecayedMean) => Function::DecayedMean,
             Ok(v1::AggregateFunction::Trend) => Function::Trend,
+            Ok(v1::AggregateFunction::Skewness) => Function::Skewness,
+            Ok(v1::AggregateFunction::Kurtosis) => Function::Kurtosis,
             Ok(v1::AggregateFunction::Unspecified) => {
                 return Err(InvalidField::new("function", "no function is given"));
             }
@@ -52,7 +54,8 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             .map_err(|_| InvalidField::new("count", format!("`{}` is too large", aggregate.count)))?;
         // One field holds both, because an earlier release would ignore another one and aggregate all values.
         let (count, last) = if function.yields_list() { (count, 0) } else { (0, count) };
-        Ok(Self {
+        let tumbling = tumbling(&aggregate)?;
+        let sliding = Self {
             column: aggregate.column,
             function,
             window_micros,
@@ -65,8 +68,43 @@ impl TryFrom<v1::Aggregate> for Aggregate {
             count,
             last,
             half_life_micros: aggregate.half_life_micros,
+            tumbling: None,
+            dimension: 0,
+        };
+        Ok(match tumbling {
+            Some(tumbling) => sliding.over(tumbling),
+            None => sliding,
         })
     }
+}
+
+/// The periods of a window on a calendar.
+fn tumbling(aggregate: &v1::Aggregate) -> Result<Option<Tumbling>, InvalidField> {
+    let v1::Aggregate { periods, lag, .. } = *aggregate;
+    let Some(calendar) = &aggregate.calendar else {
+        if periods != 0 || lag != 0 {
+            return Err(InvalidField::new(
+                "period",
+                "it is missing, but `periods` and `lag` count periods",
+            ));
+        }
+        return Ok(None);
+    };
+    if aggregate.window_micros != 0 || aggregate.lifetime || aggregate.offset_micros != 0 {
+        return Err(InvalidField::new(
+            "period",
+            "it replaces `window` and `offset`; use `periods` and `lag`",
+        ));
+    }
+    if periods == 0 {
+        return Err(InvalidField::new("periods", "`0` must be at least 1"));
+    }
+    let calendar = calendar.clone().try_into()?;
+    Ok(Some(Tumbling {
+        calendar,
+        periods,
+        lag,
+    }))
 }
 
 /// Converts a fraction to thousandths. Rejects finer values instead of silently rounding to a different quantile.
@@ -106,14 +144,21 @@ impl From<Aggregate> for v1::Aggregate {
             Function::DecayedSum => v1::AggregateFunction::DecayedSum,
             Function::DecayedMean => v1::AggregateFunction::DecayedMean,
             Function::Trend => v1::AggregateFunction::Trend,
+            Function::Skewness => v1::AggregateFunction::Skewness,
+            Function::Kurtosis => v1::AggregateFunction::Kurtosis,
         };
         let lifetime = aggregate.is_lifetime();
+        let tumbling = aggregate.tumbling;
+        let has_length = !lifetime && tumbling.is_none();
         Self {
             column: aggregate.column,
             function: function.into(),
-            window_micros: if lifetime { 0 } else { aggregate.window_micros },
+            window_micros: if has_length { aggregate.window_micros } else { 0 },
             lifetime,
-            offset_micros: aggregate.offset_micros,
+            offset_micros: if tumbling.is_some() { 0 } else { aggregate.offset_micros },
+            periods: tumbling.as_ref().map_or(0, |it| it.periods),
+            lag: tumbling.as_ref().map_or(0, |it| it.lag),
+            calendar: tumbling.map(|it| it.calendar.into()),
             condition: condition::to_text(&aggregate.conditions),
             quantile: f64::from(aggregate.quantile_permille) / 1_000.0,
             step_micros: aggregate.step_micros.unwrap_or(0),

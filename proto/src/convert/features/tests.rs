@@ -63,6 +63,7 @@ fn view() -> FeatureView {
         annotations: annotations(),
         indexes: Vec::new(),
         computed: Vec::new(),
+        joined: Vec::new(),
     }
 }
 

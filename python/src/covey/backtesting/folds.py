@@ -16,7 +16,8 @@ from ..offline import datasets
 from ..presentation.progress import ProgressCallback, progress_callback
 from ..transport.effects import Plan
 from ..values import arguments
-from ..values.durations import Duration, duration_micros
+from ..values.durations import Duration
+from ..values.timelines import Timeline
 from ..wire import features_pb2 as features
 from ..wire import training_pb2 as training
 from .metrics import Backtest, quantile_name
@@ -66,7 +67,8 @@ def backtest(
     if not spec.spine.HasField("grid") or not spec.label:
         reason = f"dataset `{dataset}` cannot be backtested"
         raise InvalidError(reason, "use a dataset with a `grid` in its spine and a `label`")
-    origins, season_micros = _origins(spec.spine.grid, folds, step), _season(spec.spine.grid, season)
+    timeline = Timeline(spec.spine.grid)
+    origins, positions = _origins(timeline, folds, step), _season(timeline, season)
     levels = sorted(set(quantiles))
     common = training.JobSpec(algorithm=algorithm, seed=seed, exclude=arguments.names("exclude", exclude))
     models = _models(common, parameters or {}, levels)
@@ -74,7 +76,7 @@ def backtest(
     yield from workspace.check_permissions()
     try:
         for origin in origins:
-            table = yield from _fold(workspace, spec, origin, models, season_micros)
+            table = yield from _fold(workspace, spec, origin, models, positions)
             tables.append(table)
     except (Error, KeyboardInterrupt):
         yield from workspace.delete()
@@ -83,30 +85,33 @@ def backtest(
     return Backtest(pa.concat_tables(tables), levels)
 
 
-def _origins(grid: features.Spine.GridSpine, folds: int, step: Duration | None) -> list[int]:
+def _origins(timeline: Timeline, folds: int, step: Duration | None) -> list[int]:
     if not 1 <= folds <= _FOLDS_MAX:
         raise InvalidError(f"folds: {folds} is not valid", f"pass 1 to {_FOLDS_MAX}")
-    every, longest = grid.every_micros, grid.horizons[-1] * grid.period_micros
-    spacing = -(-longest // every) * every if step is None else duration_micros("step", step)
-    if spacing <= 0 or spacing % every:
+    grid, first, every = timeline.grid, timeline.first, timeline.every
+    longest = grid.horizons[-1] * timeline.period
+    spacing = -(-longest // every) * every if step is None else timeline.positions("step", step)
+    if spacing is None or spacing % every:
         raise InvalidError(f"step: `{step}` is not a multiple of the grid's `every`", "pass a multiple")
-    span = grid.until_micros - grid.delay_micros - longest - grid.from_micros
-    last = grid.from_micros + span // every * every
-    origins = [last - spacing * number for number in reversed(range(folds))]
-    if origins[0] < grid.from_micros + longest + grid.delay_micros:
+    span = timeline.position(grid.until_micros - grid.delay_micros) - longest - first
+    last = first + span // every * every
+    earliest = last - spacing * (folds - 1)
+    if earliest < first or timeline.time(earliest) < timeline.time(first + longest) + grid.delay_micros:
         reason = f"folds: the first of {folds} has no earlier origin with complete labels to train on"
         raise InvalidError(reason, "use fewer folds, a shorter step or a longer time range")
-    return origins
+    return [timeline.time(it) for it in range(earliest, last + 1, spacing)]
 
 
-def _season(grid: features.Spine.GridSpine, season: Duration | None) -> int:
-    period = grid.period_micros
+def _season(timeline: Timeline, season: Duration | None) -> int:
+    """Its length in the timeline's positions."""
+    micros = timeline.length.micros
     if season is None:
-        return 7 * _DAY if period == _DAY else period if _DAY % period else _DAY
-    micros = duration_micros("season", season)
-    if micros <= 0 or micros % period:
+        periods = 7 if micros == _DAY else _DAY // micros if micros and _DAY % micros == 0 else 1
+        return periods * timeline.period
+    positions = timeline.positions("season", season)
+    if positions is None or positions % timeline.period:
         raise InvalidError(f"season: `{season}` is not a multiple of the grid's `period`", "pass a multiple")
-    return micros
+    return positions
 
 
 def _models(
@@ -141,10 +146,10 @@ def _fold(
 ) -> Plan[pa.Table]:
     """Returns the forecasts from one origin, with the actual values."""
     grid = spec.spine.grid
-    train = yield from workspace.build(_changed(grid, until_micros=origin))
-    test = yield from workspace.build(
-        _changed(grid, from_micros=origin, every_micros=grid.until_micros - origin)
-    )
+    timeline = Timeline(grid)
+    train = yield from workspace.build(timeline.spaced(grid.from_micros, origin, timeline.every))
+    remaining = timeline.position(grid.until_micros - 1) + 1 - timeline.position(origin)
+    test = yield from workspace.build(timeline.spaced(origin, grid.until_micros, remaining))
     rows = yield from workspace.read(test)
     keys = rows.column_names[: rows.column_names.index("horizon")]
     forecasts = {}
@@ -154,32 +159,25 @@ def _fold(
     if levels := list(models)[1:]:
         forecasts.update(zip(levels, np.sort([forecasts[name] for name in levels], axis=0), strict=True))
     # The baseline's values: the last season of complete periods, as they were known at the origin.
-    period = grid.period_micros
-    start = origin - season + -grid.delay_micros // period * period
-    recent = _changed(grid, from_micros=start, until_micros=origin, every_micros=period)
+    incomplete = timeline.position(origin) - timeline.position(origin - grid.delay_micros)
+    start = timeline.position(origin) - season + -incomplete // timeline.period * timeline.period
+    recent = timeline.spaced(timeline.time(start), origin, timeline.period)
     recent.horizons[:] = [1]
     known = yield from workspace.read((yield from workspace.build(recent)))
-    values = dict(zip(_phases(known, keys, season), known[spec.label].to_pylist(), strict=True))
+    values = dict(zip(_phases(known, keys, timeline, season), known[spec.label].to_pylist(), strict=True))
     added = {
         "origin": rows[EVENT_TIME],
         "horizon": rows["horizon"],
         "target_time": rows["target_time"],
         "actual": rows[spec.label],
-        "naive": pa.array([values.get(each) for each in _phases(rows, keys, season)], pa.float64()),
+        "naive": pa.array([values.get(each) for each in _phases(rows, keys, timeline, season)], pa.float64()),
         **forecasts,
     }
     return pa.table(given_columns(rows.select(keys), added) | added)
 
 
-def _phases(rows: pa.Table, keys: Sequence[str], season: int) -> list[tuple[object, ...]]:
+def _phases(rows: pa.Table, keys: Sequence[str], timeline: Timeline, season: int) -> list[tuple[object, ...]]:
     """Returns each row's join keys and the position of its target period within the season."""
-    phases = rows["target_time"].cast("int64").to_numpy() % season
-    return list(zip(*(rows[key].to_pylist() for key in keys), phases.tolist(), strict=True))
-
-
-def _changed(grid: features.Spine.GridSpine, **fields: int) -> features.Spine.GridSpine:
-    changed = features.Spine.GridSpine()
-    changed.CopyFrom(grid)
-    for name, value in fields.items():
-        setattr(changed, name, value)
-    return changed
+    times = rows["target_time"].cast("int64").to_pylist()
+    phases = {it: timeline.position(it) % season for it in set(times)}
+    return list(zip(*(rows[key].to_pylist() for key in keys), (phases[it] for it in times), strict=True))

@@ -10,6 +10,7 @@ from typing import Literal, TypeAlias, get_args
 from ..calls.references import ColumnName
 from ..errors import ArgumentTypeError, InvalidError
 from ..values.arguments import Normalized, one_spelling
+from ..values.calendars import Period, window_name
 from ..values.durations import DAY, HOUR, MINUTE, SECOND, Duration, duration_micros, format_duration
 from ..wire import features_pb2
 
@@ -35,6 +36,8 @@ Function: TypeAlias = Literal[
     "decayed_sum",
     "decayed_mean",
     "trend",
+    "skewness",
+    "kurtosis",
 ]
 
 # The column of a count of rows.
@@ -59,12 +62,13 @@ class Aggregate(Normalized):
     `"channel = 'online' and amount > 10"`. `quantile` is the quantile level, such as `0.95`. `count`, or `k`
     or `n`, is the length of a list, and limits other functions to that many of the latest values. `window`
     is a duration or `"lifetime"`, and ends `offset` before the read time. Its start is rounded to `step`, by
-    default one that divides both. `half_life` is that of `decayed_sum` and `decayed_mean`.
+    default one that divides both. It can also be a `covey.Period`. `half_life` is that of `decayed_sum` and
+    `decayed_mean`.
     """
 
     column: ColumnName
     function: Function
-    window: Duration
+    window: Duration | Period
     where: str = ""
     quantile: float | None = None
     step: Duration | None = None
@@ -94,21 +98,30 @@ class Aggregate(Normalized):
         if self.function not in get_args(Function):
             reason = f"`{self.function}` of column `{self.column}` is not a supported function"
             raise InvalidError(reason, f"use one of {', '.join(get_args(Function))}")
-        window = None if self.window == "lifetime" else duration_micros("window", self.window)
         offset = duration_micros("offset", self.offset or "0s")
-        return features_pb2.Aggregate(
+        message = features_pb2.Aggregate(
             column=self.column,
             function=f"AGGREGATE_FUNCTION_{self.function.upper()}",
-            window_micros=window or 0,
-            lifetime=window is None,
             offset_micros=offset,
             condition=self.where,
             quantile=self.quantile or 0.0,
-            step_micros=duration_micros("step", self.step or "0s") or _fitting_step(window, offset),
+            step_micros=duration_micros("step", self.step or "0s"),
             name=self.name,
             count=self.count,
             half_life_micros=duration_micros("half_life", self.half_life or "0s"),
         )
+        if isinstance(self.window, Period):
+            if message.offset_micros or message.step_micros:
+                raise InvalidError(
+                    f"`{self.window!r}` has no `offset` or `step`", "give it a `lag` or an `anchor`"
+                )
+            message.calendar.CopyFrom(self.window.calendar())
+            message.periods, message.lag = self.window.count, self.window.lag
+            return message
+        window = None if self.window == "lifetime" else duration_micros("window", self.window)
+        message.window_micros, message.lifetime = window or 0, window is None
+        message.step_micros = message.step_micros or _fitting_step(window, offset)
+        return message
 
     def correction(self, reason: str) -> str | None:
         """What to write instead, if the cluster has rejected it for a common mistake."""
@@ -146,6 +159,8 @@ def feature_name(aggregate: features_pb2.Aggregate) -> str:
         short += f"_last{count}"
     column = "" if aggregate.column == ALL_ROWS else f"{aggregate.column}_"
     window = "lifetime" if aggregate.lifetime else format_duration(aggregate.window_micros)
+    if aggregate.HasField("calendar"):
+        window = window_name(aggregate.calendar, aggregate.periods, aggregate.lag)
     offset = f"_offset_{format_duration(aggregate.offset_micros)}" if aggregate.offset_micros else ""
     return f"{column}{lists.get(function, short)}_{window}{offset}"
 

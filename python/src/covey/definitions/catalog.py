@@ -133,6 +133,40 @@ class Column(Normalized):
 
 
 @dataclass(frozen=True)
+class Joined(Normalized):
+    """A column or join key of a derived view: a column of another view as of each event's time.
+
+    `keys` maps all join keys of that view to columns of this one. `column` defaults to `name`. Rows that
+    precede an event by more than `tolerance` are not joined.
+    """
+
+    name: str
+    view: ViewName
+    keys: Mapping[str, str]
+    _: KW_ONLY
+    column: str | None = None
+    tolerance: Duration | None = None
+
+    def wire(self) -> features_pb2.JoinedColumn:
+        """Converts this definition to its protobuf message."""
+        return features_pb2.JoinedColumn(
+            name=self.name,
+            view=self.view,
+            column=self.column or self.name,
+            keys=self.keys,
+            tolerance_micros=tolerance_micros(self.tolerance),
+        )
+
+
+def tolerance_micros(tolerance: Duration | None) -> int:
+    """A join's tolerance; 0 for none."""
+    micros = 0 if tolerance is None else duration_micros("tolerance", tolerance)
+    if tolerance is not None and micros <= 0:
+        raise InvalidError(f"`tolerance` is {tolerance!r}, so no row would be joined", "omit it for no limit")
+    return micros
+
+
+@dataclass(frozen=True)
 class FeatureView(Normalized):
     """Typed columns of one entity, and their aggregates over event-time windows.
 
@@ -155,6 +189,7 @@ class FeatureView(Normalized):
     stream: ViewName | None = None
     # In a derived view, the SQL expression of each column or join key that is computed from other columns.
     computed: Mapping[str, str] = field(default_factory=dict)
+    joined: Sequence[Joined] = ()
     owner: str = ""
     tags: Sequence[str] = ()
 
@@ -182,6 +217,7 @@ class FeatureView(Normalized):
                 features_pb2.Transformation(name=name, expression=expression)
                 for name, expression in self.computed.items()
             ],
+            joined=[it.wire() for it in self.joined],
             owner=self.owner,
             tags=self.tags,
         )
@@ -193,17 +229,27 @@ class Selection(Normalized):
 
     A `role`, such as `"buyer"`, lets a service read one view for several entities. The features are then
     named `buyer__view__feature`, and `keys` maps the view's join keys to their names in requests.
+    Columns are null if their row is older than `tolerance`. If a list feature supplies the join key,
+    `element` is the position in it, from 1.
     """
 
     view: ViewName
     features: Sequence[ColumnName] = ()
     role: str = ""
     keys: Mapping[str, str] = field(default_factory=dict)
+    _: KW_ONLY
+    tolerance: Duration | None = None
+    element: int = 0
 
     def wire(self) -> features_pb2.ViewSelection:
         """Converts this definition to its protobuf message."""
         return features_pb2.ViewSelection(
-            view=self.view, features=self.features, role=self.role, keys=self.keys
+            view=self.view,
+            features=self.features,
+            role=self.role,
+            keys=self.keys,
+            tolerance_micros=tolerance_micros(self.tolerance),
+            element=self.element,
         )
 
 

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, InitVar, dataclass, field
+from datetime import date
 from typing import Literal
 
 from ..calls.references import ColumnName, DatasetName, DeploymentName, ModelName, ServiceName, ViewName
 from ..errors import InvalidError
 from ..values.arguments import Normalized, is_scalar, one_spelling
+from ..values.calendars import Length, calendar
 from ..values.durations import Duration, Timestamp, duration_micros, timestamp_micros
 from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
@@ -21,6 +23,8 @@ class Grid(Normalized):
 
     Horizon 1 is the `period` that starts at the origin. `every` is the time between origins, by default one
     period. `function` aggregates the label over a period, whose rows have all arrived `delay` after its end.
+    Periods are those of a calendar if they are months, such as `1mo`, or have a `time_zone` or an `anchor`,
+    as in `covey.Period`.
     """
 
     period: Duration
@@ -33,24 +37,35 @@ class Grid(Normalized):
     skip_empty: bool = False
     # Whether to leave out the periods after an entity's last row.
     skip_inactive: bool = False
+    time_zone: str | None = None
+    anchor: str | date | None = None
 
     def wire(self, view: str | None, since: int, until: int) -> features.Spine.GridSpine:
         """Converts this definition to its protobuf message, for a view and a range in microseconds."""
         if not all(isinstance(each, int) and 0 <= each < 2**32 for each in self.horizons):
             raise InvalidError(f"horizons: {list(self.horizons)} is not valid", "pass integers from 1")
-        period = duration_micros("period", self.period)
-        return features.Spine.GridSpine(
+        spine = features.Spine.GridSpine(
             view=view,
             from_micros=since,
             until_micros=until,
-            every_micros=period if self.every is None else duration_micros("every", self.every),
-            period_micros=period,
             horizons=self.horizons,
             function=self.function,
             delay_micros=duration_micros("delay", self.delay),
             skip_empty=self.skip_empty,
             skip_inactive=self.skip_inactive,
         )
+        period = Length.of("period", self.period)
+        every = period if self.every is None else Length.of("every", self.every)
+        if not (period.months or every.months) and self.time_zone is None and self.anchor is None:
+            spine.period_micros, spine.every_micros = period.micros, every.micros
+            return spine
+        spine.calendar.CopyFrom(calendar(period, self.time_zone, self.anchor))
+        if (periods := every.in_periods(period)) is None:
+            raise InvalidError(
+                f"every: {every} is not a multiple of the period, {period}", "on a calendar, pass one"
+            )
+        spine.every_periods = periods
+        return spine
 
 
 @dataclass(frozen=True)

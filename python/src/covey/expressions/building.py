@@ -12,7 +12,9 @@ from ..errors import ConflictError, InvalidError, PermissionDeniedError, StateEr
 from ..offline import datasets
 from ..presentation.progress import progress_callback
 from ..values.arguments import listed, plain
-from ..values.durations import Timestamp, duration_micros, timestamp_micros
+from ..values.calendars import Length
+from ..values.durations import Timestamp, timestamp_micros
+from ..values.timelines import Timeline
 from ..wire import features_pb2 as wire
 from . import alignment, hindsight
 from .compiler import Compiled, Compiler, Target
@@ -75,7 +77,8 @@ def forecast_set(
     for unknown in grid.keys() - {it.name for it in fields(Grid)}:
         raise InvalidError(f"`training_set` has no argument `{unknown}`", "see the fields of `covey.Grid`")
     numbers = list(range(1, horizons + 1)) if isinstance(horizons, int) else listed("horizons", horizons)
-    if not numbers or duration_micros("period", grid["period"]) <= 0:
+    period_length = Length.of("period", grid["period"])
+    if not numbers or max(period_length.months, period_length.micros) <= 0:
         raise InvalidError(f"`horizons` is {horizons} and `period` {grid['period']}", "pass positive values")
     grid = {**grid, "horizons": numbers}
     if group[label].computed:
@@ -109,13 +112,15 @@ def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = 
         raise InvalidError(f"`{events.name}` has no {subject}", "store some, or change `since` and `until`")
     first, last = found.first_micros, found.last_micros
     if target.grid:
-        length = duration_micros("period", target.grid.period)
-        start = first - first % length if start is None else start
+        grid = target.grid.wire(events.by(*target.keys).view, start or 0, 0)
+        timeline = Timeline(grid)
+        if start is None:
+            grid.from_micros = timeline.floor(first, timeline.period)
         if end is None:
-            end = min(last + length, now())
-            end -= (end - start) % length
-        alignment.check(target, length, start, (first, last))
-        return Examples(wire.Spine(grid=target.grid.wire(events.by(*target.keys).view, start, end)))
+            end = timeline.floor(min(timeline.later(last, 1), now()), timeline.period)
+        grid.until_micros = end
+        alignment.check(target, timeline, (first, last))
+        return Examples(wire.Spine(grid=grid))
     if missing := hindsight.check(target, compiled, (first, last + 1), strict=strict).unlabeled:
         subject = "events, counted before `where`," if target.condition else "events"
         warn(

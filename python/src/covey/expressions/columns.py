@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
 from ..definitions.vector_index import Similarity
+from ..values.durations import Duration
+from .elements import Elements
 from .expression import Expression, require
 from .guidance import Guided
 from .names import find_column, shortened
@@ -30,6 +32,9 @@ class Lookup(Expression):
 
     table: Table
     column: str
+    # See `covey.Selection`.
+    tolerance: Duration | None = None
+    element: int = 0
 
     def nearest(self, query: Expression, count: int = 100, *, similarity: Similarity = "cosine") -> Neighbors:
         """The rows whose vectors are nearest to the query, as `candidates` of `Model.deploy`."""
@@ -55,11 +60,20 @@ class JoinedTable(Guided):
     keys: Mapping[str, Expression]
     prefix: str
     code: str
+    tolerance: Duration | None = None
+    # If the key is a list, the number of its elements that are looked up.
+    elements: int = 0
 
-    def __getitem__(self, column: object) -> Lookup:
+    def __getitem__(self, column: object) -> Lookup | Elements:
         name = find_column(self.table.name, column, [it for it in self.table.columns if it not in self.keys])
         title, kind = shortened(f"{self.prefix}_{name}"), self.table.columns[name]
-        return Lookup(title, kind, f"{self}[{name!r}]", self.table, name, operands=tuple(self.keys.values()))
+        code, keys = f"{self}[{name!r}]", tuple(self.keys.values())
+        value = Lookup(title, kind, code, self.table, name, self.tolerance, operands=keys)
+        if not self.elements:
+            return value
+        return Elements.of(
+            title, code, {str(it): replace(value, element=it + 1) for it in range(self.elements)}
+        )
 
     def __repr__(self) -> str:
         return self.code

@@ -7,19 +7,20 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from ..definitions import Column, FeatureService, Grid, Selection, VectorIndex
-from ..errors import ArgumentTypeError, InvalidError, NotFoundError, warn
-from ..values.durations import duration_micros
+from ..definitions.catalog import tolerance_micros
+from ..errors import ArgumentTypeError, InvalidError, NotFoundError
 from ..wire import features_pb2 as wire
+from . import lags
 from .columns import Field, Lookup, Neighbors
 from .computed import Computed, computed_name
 from .declaring import Catalog, extend
+from .elements import each
 from .expression import Constant, Expression, Operation, Variable, horizon, prediction, reasons, walk
 from .grouping import Group, Lag, Window
-from .names import object_name, quoted, stored_name
+from .names import digest, object_name, quoted, stored_name
 
 if TYPE_CHECKING:
     from .events import Events
@@ -69,7 +70,7 @@ class Compiler:
         self.results: set[str] = set()
         self._entities: dict[str, wire.Entity] = {}
         self._views: dict[str, wire.FeatureView] = {}
-        self._selected: dict[tuple[str, str], tuple[dict[str, str], dict[str, None]]] = {}
+        self._selected: dict[tuple[str, str], tuple[Selection, dict[str, None]]] = {}
         self._request: dict[str, str] = {}
         self._transformations: dict[str, str] = {}
         self._inputs: dict[str, str] = {}
@@ -107,7 +108,7 @@ class Compiler:
             case Operation():
                 return node.sql.format(*map(self.sql, node.operands))
             case Lag():
-                return self._lag(node)
+                return lags.sql(node, self._target.grid, self.sql, self._keeps_all_rows(node.values.group))
             case Field() if (node.events.name, node.column) == (self._target.events.name, node.events.time):
                 return "now()"
         return quoted(self.reference("features", node))
@@ -153,18 +154,31 @@ class Compiler:
                 ttl_micros=stream.ttl_micros,
                 retention_micros=stream.retention_micros,
                 future_tolerance_micros=stream.future_tolerance_micros,
-                computed=[wire.Transformation(name=it.name, expression=it.sql) for it in group.computed_keys],
             )
         personal = {it.name for it in stream.columns if it.pii}
-        for each in (it for it in (events.id, *columns) if it not in group.keys):
-            stored = stored_name(each)
-            column = Column(stored, events.columns[each], nullable=each != events.id, pii=stored in personal)
+        for own in (it for it in (events.id, *columns) if it not in group.keys):
+            stored = stored_name(own)
+            column = Column(stored, events.columns[own], nullable=own != events.id, pii=stored in personal)
             extend(self._views[name], wire.FeatureView(columns=[column.wire()]))
-        for it in computed:
-            added = wire.FeatureView(columns=[Column(it.name, it.type, nullable=True).wire()])
-            added.computed.add(name=it.name, expression=it.sql)
-            extend(self._views[name], added)
+        for it in (*group.computed_keys, *computed):
+            self._add_computed(self._views[name], it, group)
         return self._views[name]
+
+    def _add_computed(self, view: wire.FeatureView, computed: Computed, group: Group) -> None:
+        """Adds a computed column or key, and the joined ones that it reads."""
+        added = wire.FeatureView()
+        types = {}
+        for join, kind in computed.joins:
+            self._stored_view(join.view)
+            if join.name not in types:
+                added.joined.append(join.wire())
+            types[join.name] = kind
+        if not computed.is_joined:
+            added.computed.add(name=computed.name, expression=computed.sql)
+            types[computed.name] = computed.type
+        columns = (Column(it, kind, nullable=True) for it, kind in types.items() if it not in group.keys)
+        added.columns.extend(it.wire() for it in columns)
+        extend(view, added)
 
     def index(self, search: Neighbors) -> None:
         """Adds the vector index for a search."""
@@ -182,8 +196,7 @@ class Compiler:
             name=name,
             description=description,
             views=[
-                Selection(view, list(features), role, keys)
-                for (role, view), (keys, features) in self._selected.items()
+                replace(selection, features=list(features)) for selection, features in self._selected.values()
             ],
             request=self._request,
             transformations=self._transformations,
@@ -211,7 +224,12 @@ class Compiler:
         names = (it if it in computed else stored_name(it) for it in keys)
         renamed = {key: it for key, it in zip(names, values, strict=True) if key != it}
         role = object_name(f"on_{'_and_'.join(values)}") if renamed else ""
-        self._selected.setdefault((role, view), (renamed, {}))[1][feature] = None
+        selection = Selection(view, role=role, keys=renamed)
+        if isinstance(node, Lookup) and (node.tolerance is not None or node.element):
+            # The role is short, because an expression may name many elements.
+            role = f"join{node.element or ''}_{digest(repr((values, tolerance_micros(node.tolerance))))}"
+            selection = replace(selection, role=role, tolerance=node.tolerance, element=node.element)
+        self._selected.setdefault((role, view), (selection, {}))[1][feature] = None
         return _feature(role, view, feature)
 
     def _key(self, node: Expression) -> str:
@@ -259,31 +277,9 @@ class Compiler:
                 f"`offset` after which every label is known{rename}",
             )
 
-    def _lag(self, node: Lag) -> str:
-        if not (grid := self._target.grid):
-            raise InvalidError(f"`{node}` exists only in forecasts", "use a window with an `offset`")
-        period, function = duration_micros("period", grid.period), getattr(node.values, grid.function)
-        if node.micros % period or node.micros < min(grid.horizons) * period:
-            next_step = "pass a multiple of `period` that is at least the first horizon"
-            raise InvalidError(f"`{node}` is not a period before the origin", next_step)
-        age = self._series_age(node) if grid.function in ("sum", "count") else None
-        cases = []
-        for number in grid.horizons:
-            if (offset := node.micros - number * period) >= 0:
-                value = self.sql(function(grid.period, offset=timedelta(microseconds=offset)))
-                if age:
-                    value = f"(case when {age} > {offset // 1_000_000} then {value} end)"
-                cases.append(f"when {number} then {value}")
-        return f"(case {self.sql(horizon)} {' '.join(cases)} end)"
-
-    def _series_age(self, node: Lag) -> str | None:
-        """The seconds since a series began, which tell a period before that from one without events."""
-        group = node.values.group
+    def _keeps_all_rows(self, group: Group) -> bool:
         views = (self._stored_view(group.events.name), self._catalog.views.get(group.view))
-        if any(it and it.retention_micros for it in views):
-            warn(f"`{node}` is 0 before a series begins, because its view has a `retention`")
-            return None
-        return self.sql(replace(group, conditions=()).time_since_first())
+        return not any(it and it.retention_micros for it in views)
 
 
 def _feature(role: str, view: str, name: str) -> str:
@@ -294,8 +290,8 @@ def checked_features(features: Any) -> list[Expression]:
     """The argument `features` as a list."""
     is_list = isinstance(features, Iterable) and not isinstance(features, str)
     given = list(features) if is_list else [features]
-    for each in given or [given]:
-        if not isinstance(each, Expression):
+    for feature in given or [given]:
+        if not isinstance(feature, Expression):
             next_step = 'pass expressions, such as events["amount"] and events.by("card")["amount"].sum("1d")'
-            raise ArgumentTypeError(f"`features` has {each!r:.200}, which is not an expression", next_step)
-    return given
+            raise ArgumentTypeError(f"`features` has {feature!r:.200}, which is not an expression", next_step)
+    return [it for feature in given for it in each(feature)]

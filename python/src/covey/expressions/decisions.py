@@ -13,6 +13,7 @@ from .columns import Field, Neighbors
 from .compiler import Compiler, Target
 from .expression import Expression, expression, prediction, reasons, require
 from .names import find_column, stored_name
+from .table import Table
 
 
 @dataclass(frozen=True, eq=False)
@@ -68,6 +69,12 @@ class Decisions:
                 view, column = each.vectors.table.name, stored_name(each.vectors.column)
                 query = compiler.reference("query", each.query)
                 sources.append(Nearest(view=view, column=column, query=query, count=each.count))
+            elif isinstance(each, Table):
+                next_step = (
+                    'pass a search such as events.join(table)["vector"].nearest(query), a list such as '
+                )
+                next_step += 'events.by()["item"].top_k(100, "30d"), or the items in each call of `recommend`'
+                raise ArgumentTypeError(f"`candidates` cannot be all rows of `{each.name}`", next_step)
             else:
                 sources.append(compiler.reference("candidates", require("candidates", each, ("list",))))
         if not items and self.candidates is None:

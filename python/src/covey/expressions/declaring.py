@@ -103,6 +103,8 @@ def extend(view: features.FeatureView, added: features.FeatureView) -> None:
             columns[column.name].pii = True
     computed = {it.name for it in view.computed}
     view.computed.extend(it for it in added.computed if it.name not in computed)
+    joined = {it.name for it in view.joined}
+    view.joined.extend(it for it in added.joined if it.name not in joined)
     aggregates = {it.name: it for it in view.aggregates}
     view.aggregates.extend(it for it in added.aggregates if it.name not in aggregates)
     indexes = {it.column: it.similarity for it in view.indexes}

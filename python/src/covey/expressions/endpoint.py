@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
@@ -297,7 +296,7 @@ class Endpoint:
         self, rows: pa.Table, grid: features_pb2.Spine.GridSpine, options: dict[str, Any]
     ) -> Predictions:
         rows, ids = forecasts.identify(self.target, rows)
-        rows = forecasts.with_targets(rows, self.events.time, timedelta(microseconds=grid.period_micros))
+        rows = forecasts.with_targets(rows, self.events.time, grid)
         origins = rows[self.events.time]
         result = self.client.predict(self.name, versions.as_stored(rows), as_of=origins, ids=ids, **options)
         return scoring.presented(self.events, result, rows.drop_columns(forecasts.TARGET_DATE))

@@ -39,6 +39,7 @@ from .columns import Field, JoinedTable
 from .computed import ALL, Computed, as_key, on_events
 from .expression import Expression, require
 from .grouping import Group
+from .joining import joined_table, reject_options
 from .names import find_column, stored_name
 from .source import Source
 from .subset import Subset
@@ -157,7 +158,7 @@ class Events(Source):
     def by(self, *keys: object) -> Group:
         """For each event, the earlier events that have the same values in these columns or expressions.
 
-        Without keys, these are all earlier events.
+        A key can also be a column of a joined table. Without keys, these are all earlier events.
         """
         given = [it for key in keys for it in (key if isinstance(key, list) else [key])]
         given = [it.column if self._is_key_column(it) else it for it in given]
@@ -175,17 +176,29 @@ class Events(Source):
         return Group(self, values, "_".join(it.name for it in values.values()), code, computed_keys=computed)
 
     @overload
-    def join(self, other: Table, on: object = None) -> JoinedTable: ...
+    def join(
+        self, other: Table, on: object = None, *, tolerance: Duration | None = None, limit: int | None = None
+    ) -> JoinedTable: ...
     @overload
     def join(self, other: Group, on: object = None) -> Group: ...
     @checked
-    def join(self, other: Table | Group, on: object = None) -> JoinedTable | Group:
+    def join(
+        self,
+        other: Table | Group,
+        on: object = None,
+        *,
+        tolerance: Duration | None = None,
+        limit: int | None = None,
+    ) -> JoinedTable | Group:
         """For each event, a table's row as of its time, or a group of earlier events.
 
         Args:
             other: A table, or a group such as `logins.by("user_id")`.
             on: The column or expression that supplies the key, or a column of another joined table. For
-                several keys, a mapping from their names. Defaults to the columns with the keys' names.
+                several keys, a mapping from their names. Defaults to the columns with the keys' names. With
+                a list, such as `user["item"].last_n(5)`, each column of the table has one value per element.
+            tolerance: A table's rows are not joined if they precede the event by more than this.
+            limit: How many elements of a list are looked up, at most 32. Defaults to its window's length.
         """
         if not isinstance(other, (Table, Group)):
             raise ArgumentTypeError(f"`join` cannot join {other!r:.80}", "pass a table, or `events.by(KEY)`")
@@ -210,12 +223,14 @@ class Events(Source):
             if isinstance(found, Field) and found.type != (kind := types[key]):
                 reason = f"on: `{found}` is of type {found.type}, but `{key}` of `{source.name}` is {kind}"
                 raise ArgumentTypeError(reason, self._retype(found.column, kind))
-            keys[key] = require("on", found, (types[key],))
+            is_listed = isinstance(other, Table) and found.type == f"list({types[key]})"
+            keys[key] = found if is_listed else require("on", found, (types[key],))
         renamed = (it.name for key, it in keys.items() if it.name != key and given[key] is not key)
         prefix = "_".join([*renamed, source.name])
         code = f"{self.name}.join({other.name if isinstance(other, Table) else other}, on={given})"
         if isinstance(other, Table):
-            return JoinedTable(other, keys, prefix, code)
+            return joined_table(JoinedTable(other, keys, prefix, code), tolerance, limit)
+        reject_options(tolerance, limit)
         return dataclasses.replace(other, keys=keys, prefix=f"{prefix}_{other.prefix}", code=code)
 
     @checked

@@ -51,6 +51,9 @@ _NUMPY_FUNCTIONS: dict[str, Callable[[Expression], Expression]] = {
     "log2": lambda value: value.log2(),
     "sin": lambda value: value.sin(),
     "cos": lambda value: value.cos(),
+    "arcsin": lambda value: value.asin(),
+    "arccos": lambda value: value.acos(),
+    "radians": lambda value: value * (math.pi / 180),
     "floor": lambda value: value.floor(),
     "ceil": lambda value: value.ceil(),
 }
@@ -139,6 +142,14 @@ class Expression(Guided):
         """The cosine of an angle in radians."""
         return self._numeric("cos", "cos")
 
+    def asin(self) -> Expression:
+        """The inverse sine, in radians."""
+        return self._numeric("asin", "asin")
+
+    def acos(self) -> Expression:
+        """The inverse cosine, in radians."""
+        return self._numeric("acos", "acos")
+
     def floor(self) -> Expression:
         """The greatest whole number that is not greater, as a float."""
         return self._numeric("floor", "floor")
@@ -182,6 +193,18 @@ class Expression(Guided):
         """A string in uppercase."""
         require("upper", self, ("string",))
         return self._method("upper", "upper({})", "string")
+
+    def split_part(self, separator: str, position: int) -> Expression:
+        """A part of a string between separators. The first is 0, the last -1, and a missing one empty."""
+        require("split_part", self, ("string",))
+        arguments = require("separator", separator, ("string",)), require("position", position, INTEGERS)
+        sql = "split_part({0}, {1}, case when {2} >= 0 then {2} + 1 else {2} end)"
+        return self._method("split_part", sql, "string", *arguments)
+
+    def concat(self, other: str | Expression) -> Expression:
+        """A string followed by another one. It is null if either is."""
+        require("concat", self, ("string",))
+        return self._method("concat", "({} || {})", "string", require("concat", other, ("string",)))
 
     def starts_with(self, prefix: Operand) -> Expression:
         """Whether a string begins with this text."""
@@ -250,8 +273,11 @@ class Expression(Guided):
 
     def dot(self, other: Expression) -> Expression:
         """The dot product of two vectors."""
-        _common_type("dot", require("dot", self, ("vector",)), expression(other))
-        return self._method("dot", "dot_product({}, {})", "float64", other)
+        return self._similarity("dot", "dot_product", other)
+
+    def cosine(self, other: Expression) -> Expression:
+        """The cosine similarity of two vectors."""
+        return self._similarity("cosine", "cosine_similarity", other)
 
     def hour(self, zone: str | Expression | None = None) -> Expression:
         """A timestamp's hour, in UTC or in an IANA time zone."""
@@ -299,6 +325,13 @@ class Expression(Guided):
             reason = f"`{method}` does not accept `{self}`, which is of type {self.type}"
             raise ArgumentTypeError(reason, "pass a list of numbers")
         return self._method(method, f"{function}({{}})", kind)
+
+    def _similarity(self, method: str, function: str, other: Expression) -> Expression:
+        if expression(other).type == f"list({self.type})":
+            result: Expression = getattr(other, method)(self)
+            return result
+        _common_type(method, require(method, self, ("vector",)), expression(other))
+        return self._method(method, f"{function}({{}}, {{}})", "float64", other)
 
     def _numeric(self, method: str, function: str) -> Expression:
         require(method, self, NUMBERS)

@@ -18,6 +18,7 @@ from ..wire import features_pb2 as wire
 from . import legacy, reading
 from .declaring import run
 from .pages import Pages, Spool
+from .structs import flattened
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -61,7 +62,7 @@ def read(client: Client, rows: object, layout: Layout) -> Input:
     if not isinstance(rows, (str, os.PathLike)):
         if layout.file_options:
             raise InvalidError("`file_options` is set, but `rows` is no path", "use `covey.with_conventions`")
-        return Input(Pages.of(reading.to_table(rows)))
+        return Input(Pages.of(flattened(reading.to_table(rows), layout.types)))
     path = Path(rows).expanduser()
     try:
         return _read_on_node(client, path, layout)

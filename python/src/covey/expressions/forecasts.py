@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 from copy import deepcopy
-from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 import numpy as np
 import pyarrow as pa
-import pyarrow.compute as pc
 
 from ..definitions import Column, FeatureService, FeatureView, Grid, Pipeline, Predict, Schedule, Selection
 from ..errors import InvalidError
 from ..offline import datasets
 from ..presentation.progress import progress_callback
 from ..presentation.records import to_record
+from ..values import calendars
+from ..values.calendars import Length
 from ..values.columns import TIMESTAMP
+from ..values.timelines import Timeline
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2 as features
 from . import reading, storing, versions
@@ -32,12 +33,19 @@ HORIZON, TARGET_TIME, TARGET_DATE = "horizon", "target_time", "target_date"
 def grid_of(spine: features.Spine.GridSpine) -> Grid:
     """The definition of a stored grid."""
     fields: dict[str, Any] = to_record(spine)
-    return Grid(**{name: it for name, it in fields.items() if name not in ("view", "from", "until")})
+    if spine.HasField("calendar"):
+        length, count = calendars.length_of(spine.calendar), spine.every_periods
+        fields |= calendars.arguments(spine.calendar)
+        fields["every"] = str(Length(count * length.months, count * length.micros))
+        fields.setdefault("time_zone", "")
+    others = ("view", "from", "until", "calendar", "every_periods")
+    return Grid(**{name: it for name, it in fields.items() if name not in others})
 
 
 def requests(target: Target, spine: features.Spine.GridSpine, keys: pa.Table, at: int) -> pa.Table:
     """A row for each key and horizon, from the latest origin up to a time."""
-    origin = at - (at - spine.from_micros) % min(spine.period_micros, spine.every_micros)
+    timeline = Timeline(spine)
+    origin = timeline.floor(at, min(timeline.period, timeline.every))
     rows = keys.take(np.repeat(np.arange(len(keys)), len(spine.horizons)))
     rows = reading.with_column(rows, HORIZON, pa.array(list(spine.horizons) * len(keys), pa.int64()))
     return reading.with_column(rows, target.events.time, versions.timestamps(np.full(len(rows), origin)))
@@ -53,12 +61,15 @@ def identify(target: Target, rows: pa.Table) -> tuple[pa.Table, pa.ChunkedArray]
     return rows, storing.joined_ids(rows)
 
 
-def with_targets(rows: pa.Table, time: str, period: timedelta) -> pa.Table:
+def with_targets(rows: pa.Table, time: str, spine: features.Spine.GridSpine) -> pa.Table:
     """Adds the start of the period that each row forecasts."""
-    ahead = (np.asarray(rows[HORIZON]) - 1) * (period // timedelta(microseconds=1))
-    starts = versions.timestamps(versions.micros(rows[time]) + ahead)
-    dates = pc.strftime(starts.cast(pa.date32()), "%Y%m%d").cast(pa.int64())
-    return rows.append_column(TARGET_TIME, starts).append_column(TARGET_DATE, dates)
+    timeline = Timeline(spine)
+    pairs = np.column_stack([versions.micros(rows[time]), np.asarray(rows[HORIZON])])
+    distinct, indexes = np.unique(pairs, axis=0, return_inverse=True)
+    starts = [timeline.later(origin, horizon - 1) for origin, horizon in distinct.tolist()]
+    dates = [int(f"{timeline.local(it):%Y%m%d}") for it in starts]
+    rows = rows.append_column(TARGET_TIME, versions.timestamps(np.array(starts, np.int64)[indexes.ravel()]))
+    return rows.append_column(TARGET_DATE, pa.array(np.array(dates, np.int64)[indexes.ravel()]))
 
 
 def declare_schedule(model: FittedModel, endpoint: str, cron: str) -> wire.Definition:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import timedelta
 from numbers import Integral
@@ -12,21 +12,24 @@ from ..calls import checked
 from ..definitions import Aggregate
 from ..definitions.catalog import Function
 from ..errors import ArgumentValueError
+from ..values.calendars import Length, Period
 from ..values.durations import DAY, HOUR, MINUTE, Duration, Timestamp, duration_micros
+from . import expansion
 from .columns import Field
 from .computed import Computed
+from .elements import Elements
 from .expression import NUMBERS, E, Expression, Operation, require, walk
 from .filters import filters_of
 from .guidance import Guided
 from .names import digest, find_column, object_name, shortened, stored_name
 from .window_arguments import (
     LIFETIME,
+    Extent,
     Span,
     checked_duration,
     checked_length,
     checked_number,
     checked_options,
-    span_micros,
     spelling,
 )
 
@@ -60,6 +63,8 @@ _NUMERIC_FUNCTIONS: dict[str, Function] = {
     "var": "variance",
     "quantile": "quantile",
     "trend": "trend",
+    "skew": "skewness",
+    "kurtosis": "kurtosis",
     "decayed_sum": "decayed_sum",
     "decayed_mean": "decayed_mean",
 }
@@ -73,7 +78,19 @@ class Window(Expression):
     aggregate: Aggregate
     # The columns that the function, the filter and computed keys read.
     columns: tuple[str, ...]
-    computed: tuple[Computed, ...] = ()
+    computed: tuple[Computed, ...]
+    # Builds the same function for another group, window and offset.
+    variant: Callable[[Group, Extent, Duration | None], Window]
+
+    @checked
+    def series(self, count: int) -> Elements:
+        """This window and the adjacent earlier ones, the latest first, such as 7 daily sums."""
+        return expansion.series(self, count)
+
+    @checked
+    def per(self, category: object, values: Iterable[object]) -> Elements:
+        """This window for the events with each of these values of a column or an expression."""
+        return expansion.per_category(self, category, values)
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -81,7 +98,7 @@ class Lag(Expression):
     """A column's value for the period that starts some time before a forecast's target."""
 
     values: GroupColumn
-    micros: int
+    length: Length
 
 
 @dataclass(frozen=True, eq=False, repr=False)
@@ -89,7 +106,8 @@ class Group(Guided):
     """For each event, the earlier events with the same keys. An event is never in its own group.
 
     A `window` is a duration or `"lifetime"`. It ends `offset` before the event, and its start is rounded down
-    to `step`. A number instead, or `last`, limits it to that many of the latest events, at most 100.
+    to `step`. A number instead, or `last`, limits it to that many of the latest events, at most 100. A
+    `covey.Period` makes it a window on a calendar, as do `"today"`, `"wtd"`, `"mtd"`, `"qtd"` and `"ytd"`.
     """
 
     events: Events
@@ -112,7 +130,7 @@ class Group(Guided):
         return {it: types[it] for it in self.keys}
 
     def __getitem__(self, column: object) -> GroupColumn:
-        """The values of a column, or of an expression over the columns of each event."""
+        """The values of a column, or of an expression over each event's own and joined columns."""
         if isinstance(column, Field) and column.events.name == self.events.name:
             column = column if column.column == self.events.time else column.column
         if isinstance(column, Expression):
@@ -128,7 +146,7 @@ class Group(Guided):
 
     @checked
     def where(self, condition: Expression) -> Group:
-        """Keeps the events for which a condition over their own columns is true."""
+        """Keeps the events for which a condition over their own and joined columns is true."""
         filters_of(self.events, self.keys, require("where", condition, ("bool",)))
         prefix, code = f"{self.prefix}_{condition.name}", f"{self}.where({condition})"
         return replace(self, prefix=prefix, code=code, conditions=(*self.conditions, condition))
@@ -147,14 +165,14 @@ class Group(Guided):
 
     @checked
     def time_since_last(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The seconds since the latest event."""
         return self._rows().time_since_last(window, offset=offset, step=step)
 
     @checked
     def time_since_first(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The seconds since the earliest event."""
         return self._rows().time_since_first(window, offset=offset, step=step)
@@ -177,12 +195,12 @@ class Group(Guided):
         Args:
             features: Expressions, which are read as of the origin.
             label: The column whose sum over a period is forecast.
-            period: The length of a period, such as `1d`.
+            period: The length of a period, such as `1d` or `1mo`.
             horizons: The number of periods to forecast, or their numbers. Period 1 starts at the origin.
             since: The first origin. Defaults to the start of the first event's period.
             until: The end of the data. Defaults to the end of the last event's period.
             name: The name of the service, dataset and model. Defaults to `EVENTS_by_KEY_LABEL`.
-            grid: Other fields of `covey.Grid`, such as `every` and `function`.
+            grid: Other fields of `covey.Grid`, such as `time_zone`, `anchor`, `every` and `function`.
         """
         # The compiler imports this module.
         from .building import forecast_set
@@ -234,7 +252,7 @@ class GroupColumn(Guided):
         offset: Duration | None = None,
         step: Duration | None = None,
     ) -> Window:
-        """The sum, which is 0 without values."""
+        """The sum, which is 0 without values. Vectors are added by component."""
         return self._counted("sum", window, last, offset, step)
 
     @checked
@@ -246,7 +264,7 @@ class GroupColumn(Guided):
         offset: Duration | None = None,
         step: Duration | None = None,
     ) -> Window:
-        """The mean. For booleans, the share that is true."""
+        """The mean. For booleans, the share that is true, and for vectors a vector."""
         return self._counted("mean", window, last, offset, step)
 
     @checked
@@ -298,15 +316,39 @@ class GroupColumn(Guided):
         return self._counted("var", window, last, offset, step)
 
     @checked
+    def skew(
+        self,
+        window: Span,
+        *,
+        last: int | None = None,
+        offset: Duration | None = None,
+        step: Duration | None = None,
+    ) -> Window:
+        """The sample skewness, which is null for fewer than three values."""
+        return self._counted("skew", window, last, offset, step)
+
+    @checked
+    def kurtosis(
+        self,
+        window: Span,
+        *,
+        last: int | None = None,
+        offset: Duration | None = None,
+        step: Duration | None = None,
+    ) -> Window:
+        """The sample excess kurtosis, which is null for fewer than four values."""
+        return self._counted("kurtosis", window, last, offset, step)
+
+    @checked
     def first(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The earliest value."""
         return self._window("first", window, offset, step)
 
     @checked
     def last(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The latest value. A number or a boolean becomes a float."""
         if self.type in (*NUMBERS, "bool"):
@@ -329,14 +371,14 @@ class GroupColumn(Guided):
 
     @checked
     def time_since_last(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The seconds since the latest event with a value."""
         return self._window("time_since_last", window, offset, step)
 
     @checked
     def time_since_first(
-        self, window: Duration = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent = LIFETIME, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The seconds since the earliest event with a value."""
         return self._window("time_since_first", window, offset, step)
@@ -372,7 +414,7 @@ class GroupColumn(Guided):
     def decayed_sum(
         self,
         half_life: Duration,
-        window: Duration | None = None,
+        window: Extent | None = None,
         *,
         offset: Duration | None = None,
         step: Duration | None = None,
@@ -384,7 +426,7 @@ class GroupColumn(Guided):
     def decayed_mean(
         self,
         half_life: Duration,
-        window: Duration | None = None,
+        window: Extent | None = None,
         *,
         offset: Duration | None = None,
         step: Duration | None = None,
@@ -396,7 +438,7 @@ class GroupColumn(Guided):
     def last_n(
         self,
         n: int,
-        window: Duration = LIFETIME,
+        window: Extent = LIFETIME,
         *,
         offset: Duration | None = None,
         step: Duration | None = None,
@@ -408,7 +450,7 @@ class GroupColumn(Guided):
     def last_n_unique(
         self,
         n: int,
-        window: Duration = LIFETIME,
+        window: Extent = LIFETIME,
         *,
         offset: Duration | None = None,
         step: Duration | None = None,
@@ -420,7 +462,7 @@ class GroupColumn(Guided):
     def first_n(
         self,
         n: int,
-        window: Duration = LIFETIME,
+        window: Extent = LIFETIME,
         *,
         offset: Duration | None = None,
         step: Duration | None = None,
@@ -430,21 +472,21 @@ class GroupColumn(Guided):
 
     @checked
     def top_k(
-        self, k: int, window: Duration, *, offset: Duration | None = None, step: Duration | None = None
+        self, k: int, window: Extent, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """A list of the most frequent values."""
         return self._window("top_k", window, offset, step, count=k)
 
     @checked
     def mode(
-        self, window: Duration, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Expression:
         """The most frequent value, and the smallest of several. It is null above 1,024 distinct values."""
         return self._renamed(self.top_k(1, window, offset=offset, step=step)[0], "mode", window, offset, step)
 
     @checked
     def top_share(
-        self, window: Duration, *, offset: Duration | None = None, step: Duration | None = None
+        self, window: Extent, *, offset: Duration | None = None, step: Duration | None = None
     ) -> Window:
         """The share of the most frequent value. It is null above 1,024 distinct values."""
         return self._window("top_share", window, offset, step)
@@ -457,9 +499,14 @@ class GroupColumn(Guided):
         """
         if isinstance(by, Integral):
             return self._previous(checked_number("by", by))
-        text, keys = checked_duration("by", by), tuple(self.group.keys.values())
+        if isinstance(by, (int, Period)):
+            raise ArgumentValueError(
+                f"`by` is {by!r}", "pass a number of events, or a length such as '7d' or '1mo'"
+            )
+        length, keys = Length.of("by", by), tuple(self.group.keys.values())
+        text = str(length) if length.months else checked_duration("by", by)
         name, code = shortened(f"{self.prefix}_lag_{text}"), f"{self}.lag({text!r})"
-        return Lag(name, "float64", code, self, span_micros("by", by), operands=keys)
+        return Lag(name, "float64", code, self, length, operands=keys)
 
     def _previous(self, number: int) -> Expression:
         value: Expression = self._window("first", LIFETIME, None, None, last=number)
@@ -492,7 +539,7 @@ class GroupColumn(Guided):
         self,
         method: str,
         half_life: Duration,
-        window: Duration | None,
+        window: Extent | None,
         offset: Duration | None,
         step: Duration | None,
     ) -> Window:
@@ -504,7 +551,7 @@ class GroupColumn(Guided):
         return self._window(method, window, offset, step, half_life=text)
 
     def _renamed(
-        self, node: E, method: str, window: Duration, offset: Duration | None, step: Duration | None
+        self, node: E, method: str, window: Extent, offset: Duration | None, step: Duration | None
     ) -> E:
         """Names an expression like the window of a method."""
         suffix, code = spelling(method, [checked_length(window)], checked_options(offset, step))
@@ -521,10 +568,14 @@ class GroupColumn(Guided):
         **parameter: Any,
     ) -> Window:
         group, events = self.group, self.group.events
-        if method in _NUMERIC_FUNCTIONS:
+        adds_vectors = method in ("sum", "mean") and self.type.startswith("vector")
+        if method in _NUMERIC_FUNCTIONS and not adds_vectors:
             values = Expression(self.column, self.type, self.code) if self.computed else events[self.column]
             require(method, values, (*NUMBERS, "bool"))
-        function, kind = _FUNCTIONS.get(method) or (_NUMERIC_FUNCTIONS[method], "float64")
+        function, kind = _FUNCTIONS.get(method) or (
+            _NUMERIC_FUNCTIONS[method],
+            "{}" if adds_vectors else "float64",
+        )
         length = checked_length(window)
         options = checked_options(offset, step)
         limit = {"last": last} if last else {}
@@ -541,11 +592,14 @@ class GroupColumn(Guided):
         elif where or title in events.columns:
             title = f"{title}_{digest(where)}"
         column = self.computed.name if self.computed else stored_name(self.column)
-        if last:
-            parameter["count"] = last
-        aggregate = Aggregate(
-            column, function, length, where, name=stored_name(title), **options, **parameter
-        )
+        counted = parameter | {"count": last} if last else parameter
+        aggregate = Aggregate(column, function, length, where, name=stored_name(title), **options, **counted)
+
+        def variant(other: Group, extent: Extent, earlier: Duration | None) -> Window:
+            return GroupColumn._window(
+                replace(self, group=other), method, extent, earlier, step, last=last, **parameter
+            )
+
         computed = tuple(it for it in (self.computed, *filters.values()) if it)
         filtered = (it.column for each in group.conditions for it in walk(each) if isinstance(it, Field))
         own = self.computed.inputs if self.computed else (self.column,)
@@ -558,6 +612,7 @@ class GroupColumn(Guided):
             aggregate,
             (*own, *(it for it in filtered if it != events.time), *keyed),
             computed,
+            variant,
             operands=tuple(group.keys.values()),
         )
 

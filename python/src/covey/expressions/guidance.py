@@ -14,6 +14,8 @@ _EQUIVALENTS = {
     "to_pandas": "history().to_pandas()",
     "filter": "where(condition)",
     "median": "quantile(0.5, WINDOW)",
+    "kurt": "kurtosis(WINDOW)",
+    "skewness": "skew(WINDOW)",
     "nunique": "n_unique(WINDOW)",
     "rolling": "mean(WINDOW)",
     "ewm": "decayed_mean(HALF_LIFE)",

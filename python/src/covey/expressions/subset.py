@@ -10,7 +10,7 @@ from ..calls import checked
 from ..errors import ArgumentValueError, invalid_as
 from ..values.durations import Timestamp
 from . import building
-from .columns import Field
+from .columns import Field, Lookup
 from .computed import row_sql
 from .expression import Expression, require, walk
 
@@ -30,6 +30,9 @@ class Subset:
     def of(cls, events: Events, condition: Expression) -> Subset:
         """See `Events.where`."""
         subset = cls(events, require("where", condition, ("bool",)))
+        for read in (it for it in walk(subset.condition) if isinstance(it, Lookup)):
+            next_step = f"use only the columns of `{events.name}`, without windows and joins"
+            raise ArgumentValueError(f"`where` cannot select events by `{read}`", next_step)
         row_sql("where", events, subset.condition)
         if not any(isinstance(it, Field) for it in walk(subset.condition)):
             reason = f"`where` has the condition {subset.condition}, which is the same for all events"

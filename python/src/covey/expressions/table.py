@@ -14,6 +14,7 @@ from ..errors import InvalidError, warn
 from ..values.arguments import listed
 from ..values.durations import timestamp_micros
 from . import files, reading, versions
+from .declaring import Catalog
 from .names import find_column
 from .source import Source
 
@@ -84,11 +85,14 @@ class Table(Source):
             if self.time is None:
                 self.settings["valid_from"] = _ALWAYS
         self._declare(listed("pii", pii), is_stream=False)
+        self._backdated = 0
         if changed := sum(self._store(it, earlier) for it in pages):
             warn(
                 f"{changed} rows of `{self.name}` change from now: endpoints read the new values, but "
                 f"earlier events train on the old ones; to replace those too, {self._start_over()}"
             )
+        if self._backdated:
+            self._warn_of_joined_windows()
 
     def follow(self, address: str, *, time: str | None = None, **options: Any) -> None:
         """Keeps storing the rows of a directory, table, topic or database, through a source of this name.
@@ -119,6 +123,7 @@ class Table(Source):
 
     def _store(self, rows: pa.Table, earlier_columns: set[str]) -> int:
         """Returns the number of rows that change from now, although earlier events had other values."""
+        began = versions.now()
         if self.time is None:
             start = timestamp_micros("valid_from", self.settings.get("valid_from", "1970-01-01"))
             valid = np.full(len(rows), start, np.int64)
@@ -135,5 +140,17 @@ class Table(Source):
             if added := [it for it in rows.column_names if it not in earlier_columns]:
                 versions.push(self, rows.select([*self.keys, *added]), valid, valid, partial=True)
             valid[stored.found] = versions.now()
-        versions.write(self, rows, valid, valid)
+        self._backdated += int(np.count_nonzero(versions.write(self, rows, valid, valid) < began))
         return changed
+
+    def _warn_of_joined_windows(self) -> None:
+        """Says that windows do not follow the rows which hold for the past."""
+        views = Catalog(self.client).views.values()
+        if streams := sorted(
+            {it.stream for it in views if any(join.view == self.name for join in it.joined)}
+        ):
+            warn(
+                f"{self._backdated} rows of `{self.name}` hold for the past, but windows over its columns "
+                f"keep the values that they have joined to the stored events of `{streams[0]}`; if those "
+                "events are affected, join them again by giving the column a new `alias`"
+            )

@@ -9,12 +9,14 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping, Sequence
 
+from ..values.durations import format_duration
 from ..wire import definitions_pb2
 from ..wire import features_pb2 as wire
 from .declaring import Catalog, annotated
 from .names import stored_name, user_name
 
 # The end of a filtered aggregate's name.
+_ADDING = (wire.AGGREGATE_FUNCTION_SUM, wire.AGGREGATE_FUNCTION_MEAN)
 _HASH = re.compile(r"_[0-9a-f]{10}\Z")
 _COMPONENT = re.compile(r"(.*)(\[[\d:]+\]|#\w+)", re.DOTALL)
 # A string, a quoted name or a plain name.
@@ -118,7 +120,7 @@ class UserNames:
 
     def _add_group(self, view: wire.FeatureView, entity: wire.Entity) -> None:
         """Adds a view if it has the windows of `events.by(KEYS)`."""
-        computed = [it.name for it in view.computed]
+        computed = [it.name for it in view.computed] + [it.name for it in view.joined]
         described = [it.name if it.name in computed else self.feature(it.name) for it in entity.join_keys]
         description = f"Windows over {view.stream.rpartition('.')[2]} by {', '.join(described)}"
         if view.stream not in self._offered or view.description != description:
@@ -128,6 +130,7 @@ class UserNames:
         self.groups[view.name] = f"{view.stream} by {' and '.join(keys)}"
         self._streams[view.name] = view.stream
         offered = self._offered.setdefault(view.name, {})
+        vectors = {it.name for it in view.columns if it.dimension}
         for aggregate in (it for it in view.aggregates if it.name):
             name = user_name(aggregate.name)
             # A hash tells a window from one with another filter or expression, and from a column.
@@ -138,6 +141,8 @@ class UserNames:
                 name = stem
             self._add(aggregate.name, name)
             offered[aggregate.name] = "_".join([*keys, self.feature(aggregate.name)])
+            if aggregate.function in _ADDING and aggregate.column in vectors:
+                self._vectors.add((view.name, aggregate.name))
 
     def _add_service(self, service: wire.FeatureService) -> None:
         if annotated(service):
@@ -154,7 +159,10 @@ class UserNames:
         prefix = [self.feature(value) for _, value in sorted(selection.keys.items())]
         if prefix or view not in self.groups:
             prefix.append(self._streams.get(view, view).rpartition(".")[2])
+        if selection.tolerance_micros:
+            prefix.append(f"within_{format_duration(selection.tolerance_micros)}")
+        suffix = [str(selection.element - 1)] if selection.element else []
         for name, stored in self.selected(selection).items():
-            self._add(stored, "_".join([*prefix, self._offered[view][name]]))
+            self._add(stored, "_".join([*prefix, self._offered[view][name], *suffix]))
             if (view, name) not in self._vectors:
                 self.intermediates.add(stored)

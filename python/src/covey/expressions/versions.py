@@ -63,20 +63,25 @@ class Stored:
         return f"{self._source.name.rpartition('.')[2]}__{stored_name(column)}"
 
 
-def write(source: Source, rows: pa.Table, occurred: Times, known: Times) -> None:
-    """Makes the rows' values those that reads see from their `known` times. Other columns are kept."""
+def write(source: Source, rows: pa.Table, occurred: Times, known: Times) -> Times:
+    """Makes the rows' values those that reads see from their `known` times. Other columns are kept.
+
+    Returns the `known` times of the rows that were new or different.
+    """
+    written = known[:0]
     for rewrite in range(REWRITES_MAX):
         if not rows.num_rows:
-            return
+            return written
         stored = Stored(source, rows, known + REWRITES_MAX)
         rows = _without_masked_nulls(rows, stored.masked(rows))
         if rows.num_columns == len(source.keys):
-            return
+            return written
         pending = stored.differs(rows, if_unreadable=not rewrite)
         if rewrite > 1:
             # A row that is missing even after a rewrite is suppressed, as the push has reported.
             pending &= stored.found
         rows, occurred, known = rows.filter(pending), occurred[pending], known[pending]
+        written = written if rewrite else known
         present = push(source, rows, occurred, known + rewrite, partial=True)
         if present and not rewrite and (masked := stored.masked(rows)):
             warn(

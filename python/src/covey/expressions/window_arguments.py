@@ -7,13 +7,17 @@ from numbers import Integral
 from typing import Any, TypeAlias
 
 from ..errors import ArgumentValueError
+from ..values.calendars import Period
 from ..values.durations import Duration, duration_micros, format_duration
 
-# A duration, `"lifetime"`, or a number of events.
-Span: TypeAlias = Duration | int
+# A duration, `"lifetime"`, or periods of a calendar.
+Extent: TypeAlias = Duration | Period
+# One of those, or a number of events.
+Span: TypeAlias = Extent | int
 
 LIFETIME = "lifetime"
 _VALUES_MAX = 100
+_TO_DATE = {"today": "1d", "wtd": "1w", "mtd": "1mo", "qtd": "3mo", "ytd": "1y"}
 
 
 def spelling(method: str, arguments: list[Any], options: Mapping[str, Any]) -> tuple[str, str]:
@@ -23,8 +27,12 @@ def spelling(method: str, arguments: list[Any], options: Mapping[str, Any]) -> t
     return suffix, f"{method}({code})"
 
 
-def checked_length(window: Span) -> str:
+def checked_length(window: Span) -> str | Period:
     """A window's length as it is declared."""
+    if isinstance(window, Period):
+        return window
+    if isinstance(window, str) and window in _TO_DATE:
+        return Period(_TO_DATE[window])
     return LIFETIME if window == LIFETIME else checked_duration("window", window)
 
 
@@ -50,7 +58,7 @@ def checked_number(argument: str, number: object) -> int:
 
 def span_micros(argument: str, duration: Span) -> int:
     """Rejects a number like any other invalid duration."""
-    return duration_micros(argument, str(duration) if isinstance(duration, int) else duration)
+    return duration_micros(argument, str(duration) if isinstance(duration, (int, Period)) else duration)
 
 
 def checked_duration(argument: str, duration: Span) -> str:

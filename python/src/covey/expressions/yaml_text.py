@@ -12,6 +12,8 @@ from google.protobuf.message import Message
 
 from ..catalog.documents import content, identify
 from ..presentation.records import to_record
+from ..values import calendars
+from ..values.calendars import Length
 from ..values.durations import duration_micros, format_duration
 from ..wire import definitions_pb2 as wire
 from .user_names import UserNames
@@ -34,7 +36,9 @@ _INLINED = {
     **dict.fromkeys(("Step", "Case", "Weighted", "Fallback"), ("member",)),
 }
 _SQL_FIELDS = ("expression", "when", "where", "filter")
-_PLAIN = re.compile(r"(?!(true|false|null|yes|no|on|off|y|n|nan|inf|infinity)$)[a-z][a-z0-9_-]*|\d+[smhd]")
+_PLAIN = re.compile(
+    r"(?!(true|false|null|yes|no|on|off|y|n|nan|inf|infinity)$)[a-z][a-z0-9_-]*|\d+([smhd]|mo)"
+)
 
 
 def to_yaml(definitions: Iterable[wire.Definition]) -> str:
@@ -67,7 +71,9 @@ def _fields(message: Any) -> Fields:
         name, nested = field.name.removesuffix("_micros"), field.message_type
         if name in _INLINED.get(kind, ()):
             result.update(_fields(value))
-        elif name in ("data_type", "dimension", "element"):
+        elif nested and nested.name == "Calendar":
+            result.update(calendars.arguments(value))
+        elif name in ("data_type", "dimension", "element") and kind != "ViewSelection":
             result["type"] = type_name(message)
         elif nested and nested.name != "Value" and not nested.GetOptions().map_entry:
             result[name] = _fields(value) if isinstance(value, Message) else [_fields(it) for it in value]
@@ -94,6 +100,11 @@ def _view_spine(fields: Fields, record: Fields) -> None:
 
 def _grid_spine(fields: Fields, record: Fields) -> None:
     _view_spine(fields, record)
+    if count := fields.pop("every_periods", 0):
+        length = Length.of("period", fields["period"])
+        fields["every"] = str(Length(count * length.months, count * length.micros))
+        if not length.months and "anchor" not in fields:
+            fields.setdefault("time_zone", "UTC")
     fields["grid"] = {it: fields.pop(it) for it in list(fields) if it not in ("view", "from", "until")}
 
 

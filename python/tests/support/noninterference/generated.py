@@ -44,7 +44,7 @@ def _store_purchases(admin: Actor, client: covey.Client, variant: int) -> None:
     rows = data.purchases(variant)
     holders = client.table(HOLDERS, data.holders(variant), key="card", pii=["salary"])
     orders = client.events(ORDERS, rows, id=_COMPOSITE, time="at", known=_KNOWN, pii=_MASKED)
-    _serve(orders, rows, orders.join(holders)["age"], orders.join(holders)["salary"])
+    _serve(orders, rows, orders.join(holders)["age"], *_joined(orders, orders.join(holders)["salary"]))
     _add_a_dead_letter(admin, client, rows[-1])
 
     claims = client.events(CLAIMS, rows, id=_COMPOSITE, time="at", known=_KNOWN, pii=["phone", "debt"])
@@ -109,6 +109,17 @@ def _computed(events: covey.Events) -> list[covey.Expression]:
         card.where((debt > events["amount"]) | debt.is_null()).count("7d"),
         card["debt"].mean("30d", last=2),
         card["debt"].decayed_sum("1d"),
+    ]
+
+
+def _joined(events: covey.Events, salary: covey.Expression) -> list[covey.Expression]:
+    """A table's secret, and windows that reach it as their column, in an expression or in a filter."""
+    card = events.by("card")
+    return [
+        salary,
+        card[salary].mean("7d"),
+        card[salary / events["amount"]].max(covey.Period("1w")),
+        card.where(salary // 2 % 2 == 0).count("7d"),
     ]
 
 

@@ -29,19 +29,21 @@ pub(super) fn check(view: &FeatureView, keys: &[JoinKey]) -> Result<(), Rejectio
     Ok(())
 }
 
-/// Returns the type of the column or join key that is computed.
-fn check_target(view: &FeatureView, keys: &[JoinKey], name: &String) -> Result<DataType, String> {
+/// Returns the type of the column or join key that is computed or joined.
+pub(super) fn check_target(view: &FeatureView, keys: &[JoinKey], name: &String) -> Result<DataType, String> {
     if view.event_key.contains(name) {
-        return Err(format!("`{name}` identifies the event, so it cannot be computed"));
+        return Err(format!(
+            "`{name}` identifies the event, so it cannot be computed or joined"
+        ));
     }
     if column(view, name).is_some_and(|it| !it.rules.is_empty()) {
         return Err(format!(
-            "`{name}` is computed, so it cannot have rules; use `case` in its expression"
+            "`{name}` is computed or joined, so it cannot have rules; use `case` in an expression"
         ));
     }
     if column(view, name).is_some_and(|it| !it.nullable) {
         return Err(format!(
-            "`{name}` is null where its expression is undefined; add `nullable: true`"
+            "`{name}` is null where its expression or lookup has no result; add `nullable: true`"
         ));
     }
     type_of(view, keys, name)
@@ -65,16 +67,8 @@ fn check_expression(
         if view.computation(input).is_some() {
             return Err(format!("`{input}` is computed itself; repeat its expression"));
         }
-        if is_key && column(view, input).is_some_and(|it| it.pii) {
-            return Err(format!(
-                "`{input}` is PII, but the join key `{name}` reads it, and join keys are never masked"
-            ));
-        }
-        // An ID may be generated from PII columns.
-        if is_key && view.event_key.iter().any(|it| it == input) {
-            return Err(format!(
-                "`{input}` identifies the event, so the join key `{name}` cannot read it; use other columns"
-            ));
+        if is_key {
+            check_key_input(view, name, input)?;
         }
     }
     let found = Formula::new(computed, &|input| type_of(view, keys, input))?.data_type;
@@ -87,11 +81,27 @@ fn check_expression(
     Ok(())
 }
 
-fn column<'a>(view: &'a FeatureView, name: &str) -> Option<&'a Column> {
+/// Checks that the join key `name` may depend on a field.
+pub(super) fn check_key_input(view: &FeatureView, name: &str, input: &str) -> Result<(), String> {
+    if column(view, input).is_some_and(|it| it.pii) {
+        return Err(format!(
+            "`{input}` is PII, but the join key `{name}` reads it, and join keys are never masked"
+        ));
+    }
+    // An ID may be generated from PII columns.
+    if view.event_key.iter().any(|it| it == input) {
+        return Err(format!(
+            "`{input}` identifies the event, so the join key `{name}` cannot read it; use other columns"
+        ));
+    }
+    Ok(())
+}
+
+pub(super) fn column<'a>(view: &'a FeatureView, name: &str) -> Option<&'a Column> {
     view.columns.iter().find(|it| it.name == name)
 }
 
-fn type_of(view: &FeatureView, keys: &[JoinKey], name: &str) -> Option<DataType> {
+pub(super) fn type_of(view: &FeatureView, keys: &[JoinKey], name: &str) -> Option<DataType> {
     let key = keys.iter().find(|it| it.name == name).map(|it| it.data_type);
     key.or_else(|| column(view, name).map(|it| it.data_type))
 }

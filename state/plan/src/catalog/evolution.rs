@@ -14,7 +14,8 @@ use covey_state::value::DataType;
 /// Maximum number of stored columns, and of stored aggregates, including dropped ones.
 const STORED_MAX: usize = 2_000;
 
-/// The declaration with [`covey_state::catalog::window::condition::Condition::rounded`] set for the columns that hold float32 values.
+/// The declaration with [`covey_state::catalog::window::condition::Condition::rounded`] set for the columns that hold float32 values,
+/// and with [`Aggregate::dimension`].
 ///
 /// An aggregate that was stored without it is a different aggregate, so it keeps its tiles and the revisions that pin it.
 pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &FeatureView) -> FeatureView {
@@ -34,6 +35,10 @@ pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &Featu
             .column_position(&condition.column)
             .is_some_and(holds_float32);
         condition.rounded = if is_float32 { condition.constant.inexact_float32() } else { None };
+    }
+    for aggregate in &mut resolved.aggregates {
+        let column = declared.columns.iter().find(|it| it.name == aggregate.column);
+        aggregate.dimension = column.map_or(0, |it| aggregate.function.summed_dimension(it.data_type));
     }
     resolved
 }
@@ -77,6 +82,7 @@ pub(super) fn evolve(previous: &InstalledView, next: &FeatureView) -> Result<Sto
         || "what makes an event one event cannot change: declare a new view for it".to_owned(),
     )?;
     super::computed::evolve(before, &mut stored, &previous.join_keys)?;
+    super::joined::evolve(before, &mut stored, &previous.join_keys)?;
     for aggregate in earlier {
         if needs_new_tiles(&stored, &aggregate) {
             stored.aggregates.push(aggregate);

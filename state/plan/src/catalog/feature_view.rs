@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use covey_state::catalog::window::condition::CONDITIONS_MAX;
 use covey_state::catalog::window::{
-    Aggregate, Function, HALF_LIVES_MAX, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX, STEP_MICROS_MIN,
-    WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
+    Aggregate, Function, HALF_LIVES_MAX, KEPT_COMPONENTS_MAX, LIST_LENGTH_MAX, LONG_WINDOW_MICROS_MAX,
+    STEP_MICROS_MIN, SUMMED_DIMENSION_MAX, Tumbling, WINDOW_MICROS_MAX, WINDOW_MICROS_MIN,
 };
 use covey_state::catalog::{Column, FeatureView, Rule};
 use covey_state::entity::JoinKey;
@@ -73,6 +73,7 @@ pub(super) fn check(
         check_unique(&mut names, &field, aggregate.name())?;
     }
     super::computed::check(view, join_keys)?;
+    super::joined::check(view, join_keys)?;
     let identifying = if version.supports(ClusterFeature::EventIdentity) { join_keys } else { &[] };
     check_event_key(view, identifying)?;
     if let Some(ttl) = view.ttl_micros {
@@ -278,6 +279,19 @@ fn check_input(
             format!("there is no column `{}`", aggregate.column),
         ));
     };
+    let dimension = aggregate.function.summed_dimension(column.data_type);
+    if dimension > 0 && version.supports(ClusterFeature::ComputedFeatures) {
+        return ensure(
+            dimension <= SUMMED_DIMENSION_MAX,
+            &format!("{field}.column"),
+            || {
+                let name = &column.name;
+                format!(
+                    "`{name}` has {dimension} dimensions, but a window adds up at most {SUMMED_DIMENSION_MAX}"
+                )
+            },
+        );
+    }
     ensure(
         counts_anything || aggregate.function.accepts(column.data_type),
         &format!("{field}.column"),
@@ -352,6 +366,13 @@ fn check_last(field: &str, view: &FeatureView, aggregate: &Aggregate) -> Result<
         format!("a window can be limited to the last 1 to {LIST_LENGTH_MAX} values, not {last}")
     })?;
     let column = view.columns.iter().find(|it| it.name == aggregate.column);
+    let dimension = column.map_or(0, |it| function.summed_dimension(it.data_type));
+    if dimension > 0 {
+        let most = KEPT_COMPONENTS_MAX / usize::from(dimension);
+        return ensure(usize::from(last) <= most, field, || {
+            format!("a window can keep the last {most} vectors of {dimension} dimensions, not {last}")
+        });
+    }
     ensure(column.is_none_or(|it| !it.data_type.is_sequence()), field, || {
         format!(
             "`{}` has lists or vectors, of which a window cannot keep the last",
@@ -408,6 +429,9 @@ fn check_conditions(field: &str, view: &FeatureView, aggregate: &Aggregate) -> R
 
 /// Checks that tiles and rows can support the window's length, step and offset.
 fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> Result<(), Rejection> {
+    if let Some(tumbling) = &aggregate.tumbling {
+        return check_periods(field, aggregate, tumbling);
+    }
     let window = aggregate.window_micros;
     let hop = aggregate.hop().micros();
     let shortest = aggregate.step_micros.unwrap_or(WINDOW_MICROS_MIN);
@@ -457,4 +481,29 @@ fn check_window(field: &str, aggregate: &Aggregate, version: ClusterVersion) -> 
             format_time_span(step)
         )
     })
+}
+
+/// Checks a window over periods. The gateway has validated its calendar.
+fn check_periods(field: &str, aggregate: &Aggregate, tumbling: &Tumbling) -> Result<(), Rejection> {
+    ensure(
+        aggregate.step_micros.is_none(),
+        &format!("{field}.step_micros"),
+        || "a window over periods has no step; set an `anchor` instead".to_owned(),
+    )?;
+    let reach = aggregate.window_micros.saturating_add(aggregate.offset_micros);
+    ensure(
+        reach <= 2 * LONG_WINDOW_MICROS_MAX,
+        &format!("{field}.periods"),
+        || {
+            let Tumbling {
+                calendar,
+                periods,
+                lag,
+            } = tumbling;
+            format!(
+                "{periods} periods of {} with a lag of {lag} reach back more than 20 years",
+                calendar.length()
+            )
+        },
+    )
 }

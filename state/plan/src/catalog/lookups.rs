@@ -87,7 +87,13 @@ fn find_problem(
                 Some((supplier, _)) if supplier > position => {
                     format!("`{name}` comes from views[{supplier}]; list that view before this one")
                 }
-                Some((_, found)) if found != key.data_type => {
+                Some((_, found)) if selection.element.is_some() && found.element() != Some(key.data_type) => {
+                    format!(
+                        "`{name}` is {found}, but `element` needs a list of {}",
+                        key.data_type
+                    )
+                }
+                Some((_, found)) if selection.element.is_none() && found != key.data_type => {
                     format!(
                         "`{name}` is {found}, but join key `{}` is {}",
                         key.name, key.data_type

@@ -167,15 +167,15 @@ fn check_pair(stream: &InstalledView, view: &InstalledView) -> Result<(), Reject
             },
         )?;
     }
-    for computed in &declared.computed {
-        let field = &computed.name;
+    let computed = declared.computed.iter().map(|it| &it.name);
+    for field in computed.chain(declared.joined.iter().map(|it| &it.name)) {
         ensure(stream.field(field).is_none(), "computed", || {
             format!(
-                "view `{name}` computes `{field}`, which is also a column of its stream `{stream_name}`; rename one"
+                "view `{name}` computes or joins `{field}`, which is also a column of its stream `{stream_name}`; rename one"
             )
         })?;
     }
-    let is_taken = |field: &str| declared.computation(field).is_none();
+    let is_taken = |field: &str| !declared.derives(field);
     for key in view.join_keys.iter().filter(|it| is_taken(&it.name)) {
         let field = &key.name;
         let data_type = key.data_type;

@@ -95,10 +95,11 @@ fn apply(draft: &mut Draft<'_>, declared: &Declarations) -> PlanResult {
             catalog::declare_view(draft, it).map(|_| CommandOutput::Done)
         })?;
     }
-    for it in declared.views.iter().filter(|it| it.stream.is_some()) {
+    for it in &declared.views {
         run(format!("view `{}`", it.name), &|draft| {
             let view = draft.require(&Key::View(it.name.clone()), "feature view", &it.name)?;
-            catalog::stored_stream::check_agreement(draft, &view).map(|()| CommandOutput::Done)
+            catalog::stored_stream::check_agreement(draft, &view)?;
+            catalog::joined::check_agreement(draft, &view).map(|()| CommandOutput::Done)
         })?;
     }
     for it in &declared.services {

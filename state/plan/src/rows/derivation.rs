@@ -2,6 +2,7 @@
 
 pub(crate) mod erasure;
 mod expiry;
+mod joined;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -71,6 +72,7 @@ pub(crate) fn decide(draft: &mut Draft<'_>, request: &RequestId, command: &Strea
             if RetiredState::is_dropped(draft.view(), *stream)? => {}
         StreamCommand::Expire(stream, events) => expiry::expire(draft, *stream, events)?,
         StreamCommand::Barrier => {}
+        StreamCommand::KeepJoined(stream, events) => return joined::keep(draft, *stream, events),
         StreamCommand::Backdate(command) => return backdate::backdate(draft, command),
         StreamCommand::RepairOrder(view, events) => return ties::repair(draft, *view, events),
         StreamCommand::Return(stream, copies) => last_copies::store(draft, *stream, copies)?,

@@ -64,6 +64,7 @@ fn payments() -> InstalledView {
             annotations: Default::default(),
             indexes: Vec::new(),
             computed: Vec::new(),
+            joined: Vec::new(),
         },
         changed_at: Timestamp::from_micros(0),
         kept_since: None,

@@ -115,6 +115,7 @@ pub(crate) fn payments() -> FeatureView {
         annotations: Default::default(),
         indexes: Vec::new(),
         computed: Vec::new(),
+        joined: Vec::new(),
     }
 }
 

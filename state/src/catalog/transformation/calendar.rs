@@ -70,7 +70,7 @@ impl TimeUnit {
 }
 
 /// The calendar field that `function` extracts, if any.
-pub(super) fn part(function: F, at: Timestamp) -> Option<i64> {
+pub(in crate::catalog) fn part(function: F, at: Timestamp) -> Option<i64> {
     let days = days(at);
     let time = at.micros().rem_euclid(DAY);
     // An ISO week belongs to the year of its Thursday.
@@ -111,7 +111,7 @@ pub(super) fn last_day(at: Timestamp) -> Option<Timestamp> {
 }
 
 /// Adds months, then microseconds. A day that the new month lacks becomes its last day.
-pub(super) fn add_interval(at: Timestamp, months: i64, micros: i64) -> Option<Timestamp> {
+pub(in crate::catalog) fn add_interval(at: Timestamp, months: i64, micros: i64) -> Option<Timestamp> {
     let month = first_of_month(month_number(at).checked_add(months)?)?;
     let day = month
         .plus_micros((date(days(at)).2 - 1) * DAY)
@@ -132,7 +132,7 @@ pub fn is_time_zone(name: &str) -> bool {
     time_zone(name).is_some()
 }
 
-fn time_zone(name: &str) -> Option<TimeZone> {
+pub(in crate::catalog) fn time_zone(name: &str) -> Option<TimeZone> {
     let zone = TimeZoneDatabase::bundled().get(name).ok();
     zone.filter(|zone| !zone.is_unknown())
 }
@@ -159,7 +159,7 @@ fn midnight(days: i64) -> Option<Timestamp> {
 }
 
 /// The months since January of the year 0.
-fn month_number(at: Timestamp) -> i64 {
+pub(in crate::catalog) fn month_number(at: Timestamp) -> i64 {
     let (year, month, _) = date(days(at));
     12 * year + month - 1
 }

@@ -61,6 +61,7 @@ pub(super) fn call<'a>(function: Function, arguments: &'a [Term], row: &Row<'a>)
             });
             strings::concat(parts).map(|text| Cow::Owned(Text(text)))
         }
+        F::ListValue => lists::of(values().map(Cow::into_owned)).map(Cow::Owned),
         F::Least => extreme(Ordering::Less),
         F::Greatest => extreme(Ordering::Greater),
         F::And | F::Or | F::In | F::Between | F::IsNull | F::IsDistinct => {

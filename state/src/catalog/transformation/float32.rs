@@ -83,6 +83,8 @@ impl Float32Features {
                 | Aggregation::DecayedSum
                 | Aggregation::DecayedMean
                 | Aggregation::Trend
+                | Aggregation::Skewness
+                | Aggregation::Kurtosis
                 | Aggregation::DistinctCount => continue,
             };
             let name = aggregate.name();

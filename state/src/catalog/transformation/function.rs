@@ -143,4 +143,5 @@ functions! {
     165 ListMin "list_min",
     166 ListMax "list_max",
     167 JsonExtract "json_extract_string",
+    168 ListValue "list_value",
 }

@@ -6,10 +6,17 @@ use std::cmp::Ordering;
 use super::compute::{order, widened};
 use crate::exact_sum::ExactSum;
 use crate::value::Value;
-use crate::value::list::List;
+use crate::value::list::{Element, List};
 
 /// Beyond this magnitude, the sum of a list could overflow before it is rounded.
 const SUMMED_MAGNITUDE_MAX: f64 = 1e290;
+
+/// The list of the values that are not null, because a list has no nulls; `None` if there is none.
+pub(super) fn of(values: impl Iterator<Item = Value>) -> Option<Value> {
+    let values: Vec<Value> = values.filter(|it| !it.is_null()).collect();
+    let element = Element::new(values.first()?.data_type()?)?;
+    List::new(element, &values).map(Value::List)
+}
 
 /// The elements, as expressions see them.
 pub(super) fn elements(list: &List) -> impl Iterator<Item = Value> + '_ {

@@ -6,6 +6,7 @@
 use super::function::Function;
 use crate::value::DataType;
 use crate::value::DataType::{Bool, Float64, Int64, String as Text, Timestamp};
+use crate::value::list::Element;
 
 /// The type of an expression; `None` for the constant `null`, which matches any type.
 pub(super) type Type = Option<DataType>;
@@ -65,6 +66,7 @@ pub(super) fn resolve(function: Function, actual: &[Type]) -> Option<Signature> 
         (F::ListExtract | F::ListSum | F::ListMean | F::ListMin | F::ListMax, _) => {
             list_signature(function, actual)
         }
+        (F::ListValue, 1..) => uniform(Some(DataType::List(Element::new(common??)?))),
         (F::Concat, 1..) => fixed(&vec![Text; count], Text),
         (F::DotProduct | F::CosineSimilarity, _) => match actual {
             [Some(vector @ DataType::Vector(_)), _] => fixed(&[*vector, *vector], Float64),

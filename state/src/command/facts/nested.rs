@@ -370,6 +370,7 @@ pub(super) fn stream(command: &StreamCommand) -> Facts<'_> {
         | StreamCommand::Advance(_, _, _) | StreamCommand::Expire(_, _) | StreamCommand::Barrier => StoredStreams.since(),
         StreamCommand::DeriveAll(_) => CombinedDerivations.since(),
         StreamCommand::Claim(_, _) => OutboxClaims.since(),
+        StreamCommand::KeepJoined(_, _) => ComputedFeatures.since(),
         StreamCommand::Backdate(_) => SourceReviews.since(),
         StreamCommand::RepairOrder(_, _) => return facts(EventOrder.since(), alter("repair event order"), Nothing),
         StreamCommand::Return(_, _) | StreamCommand::Settle { stream: _, history: _, events: _ } => StreamRecovery.since(),

@@ -88,6 +88,8 @@ impl Function {
             | Self::DecayedSum
             | Self::DecayedMean
             | Self::Trend
+            | Self::Skewness
+            | Self::Kurtosis
             | Self::TimeSinceLast
             | Self::TimeSinceFirst => WindowValue::Statistic,
         }

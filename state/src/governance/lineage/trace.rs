@@ -216,6 +216,9 @@ impl<'a> Trace<'a> {
             for column in view.pii_columns(feature) {
                 self.add(name, column);
             }
+            for join in view.exposed_joins(feature) {
+                self.joined(&join.view, &join.column);
+            }
             let definition = &view.definition;
             let exposed = definition.exposed_columns(feature).map(|it| it.name.as_str());
             let mut fields = exposed.chain([feature]);
@@ -223,6 +226,20 @@ impl<'a> Trace<'a> {
                 && fields.any(|it| catalog.is_generated_key(definition, it))
             {
                 self.key_parts(stream);
+            }
+        }
+    }
+
+    /// Traces a joined column of every view that has had this name. Such a view joins no others.
+    fn joined(&mut self, name: &str, column: &str) {
+        let catalog = self.catalog;
+        let deleted = catalog
+            .deleted_views
+            .iter()
+            .filter(|it| it.definition.name == name);
+        for view in deleted.chain(catalog.views.get(name)) {
+            for marked in view.pii_columns(column) {
+                self.add(name, marked);
             }
         }
     }

@@ -27,9 +27,18 @@ impl Flow {
             // Each view of a stream receives the events of the others.
             Record::View(view) => {
                 let own = Kind::View.named(&view.definition.name);
-                let stream = &view.definition.stream;
-                let stream = stream.iter().map(|stream| Kind::View.named(stream));
-                stream.flat_map(|stream| Self::between(&stream, &own)).collect()
+                let mut flows = Vec::new();
+                if let Some(stream) = &view.definition.stream {
+                    let stream = Kind::View.named(stream);
+                    flows.extend(Self::between(&stream, &own));
+                    // The stream keeps the joined values too.
+                    for join in &view.definition.joined {
+                        let joined = Kind::View.named(&join.view);
+                        flows.extend(Self::between(&joined, &own));
+                        flows.extend(Self::between(&joined, &stream));
+                    }
+                }
+                flows
             }
             Record::Source(it) => of_source(&it.source),
             Record::Dataset(it) if it.erased_at.is_none() => Self::of_dataset(&it.spec, it.service_revision),

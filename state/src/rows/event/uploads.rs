@@ -105,6 +105,7 @@ impl Event {
     pub fn without_versions(&self) -> Self {
         let mut event = Self {
             notes: self.notes.clone(),
+            joined: self.joined.clone(),
             ..Self::default()
         };
         for deletion in self.uploads.iter().flat_map(|it| &it.deferred) {

@@ -240,7 +240,7 @@ impl<'a> ColumnarReader<'a> {
 impl Kernel {
     const fn of(aggregate: &Aggregate) -> Option<Self> {
         match aggregate.function {
-            _ if aggregate.last > 0 => None,
+            _ if aggregate.last > 0 || aggregate.dimension > 0 => None,
             Function::Count => Some(Self::Count),
             Function::Sum => Some(Self::Sum),
             Function::Mean => Some(Self::Mean),
@@ -261,6 +261,8 @@ impl Kernel {
             | Function::DecayedSum
             | Function::DecayedMean
             | Function::Trend
+            | Function::Skewness
+            | Function::Kurtosis
             | Function::First => None,
         }
     }

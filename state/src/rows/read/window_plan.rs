@@ -48,7 +48,7 @@ impl<'a> WindowPlan<'a> {
         let mut columns: Vec<usize> = layout.positions().chain(columns.iter().copied()).collect();
         columns.sort_unstable();
         columns.dedup();
-        let shape = |window: &Aggregate| (window.window_micros, window.step_micros, window.offset_micros);
+        let shape = |it: &'a Aggregate| (it.window_micros, it.step_micros, it.offset_micros, &it.tumbling);
         let mut windows: Vec<&'a Aggregate> = Vec::new();
         let mut request = |aggregate: &'a Aggregate| Requested {
             aggregate,

@@ -8,7 +8,7 @@ use crate::catalog::window::{Aggregate, Function};
 use crate::row::{Row, RowVersion};
 use crate::rows::block::{Fields, MalformedBlock};
 use crate::rows::tile::Tile;
-use crate::rows::tile::decay::Decay;
+use crate::rows::tile::term::Term;
 use crate::value::Value;
 use crate::value::list::Element;
 
@@ -33,8 +33,7 @@ pub struct Source<'a> {
     /// The list element type for this column, if its values can form lists.
     pub(super) element: Option<Element>,
     pub(super) kept: KeptValues,
-    /// Set if the values are weighted by their time.
-    pub(super) decay: Option<Decay>,
+    pub(super) term: Term,
     /// See [`Aggregate::cleared_in`].
     cleared_in: Option<u32>,
 }
@@ -81,7 +80,9 @@ impl Kind {
             | Function::Max
             | Function::Last
             | Function::DecayedSum
-            | Function::DecayedMean => Self::Columns,
+            | Function::DecayedMean
+            | Function::Skewness
+            | Function::Kurtosis => Self::Columns,
             Function::Variance | Function::Stddev => Self::Squares,
             Function::DistinctCount => Self::Distinct,
             Function::Quantile => Self::Ranked,
@@ -123,14 +124,12 @@ impl<'a> Layout<'a> {
             if part_index(part, aggregate).is_none()
                 && let Some(source) = Source::of(view, aggregate)
             {
-                if source.decay.is_none() {
-                    part.push(source);
-                    continue;
+                for position in 0..part_count(aggregate) {
+                    part.push(Source {
+                        term: term_at(aggregate, position),
+                        ..source.clone()
+                    });
                 }
-                part.extend(Decay::parts(aggregate.half_life_micros).map(|decay| Source {
-                    decay: Some(decay),
-                    ..source.clone()
-                }));
             }
         }
         layout
@@ -142,7 +141,7 @@ impl<'a> Layout<'a> {
         for aggregate in aggregates {
             let remaining = self.part(aggregate);
             if let Some(index) = part_index(remaining, aggregate) {
-                let count = first_decay(aggregate).map_or(1, |_| Decay::parts(0).len());
+                let count = part_count(aggregate);
                 retained.part(aggregate).extend(remaining.drain(..index + count));
             }
         }
@@ -264,16 +263,23 @@ fn part_index(sources: &[Source<'_>], aggregate: &Aggregate) -> Option<usize> {
         source.column == aggregate.column
             && source.conditions == aggregate.conditions
             && source.kept == kept_values(aggregate)
-            && source.decay == first_decay(aggregate)
+            && source.term == term_at(aggregate, 0)
             && source.cleared_in == aggregate.cleared_in
     };
     sources.iter().position(is_match)
 }
 
-/// The first of the adjacent parts of a decayed aggregate.
-fn first_decay(aggregate: &Aggregate) -> Option<Decay> {
-    let half_life = aggregate.half_life_micros;
-    (half_life > 0).then(|| Decay::parts(half_life)[0])
+/// The number of an aggregate's adjacent parts.
+fn part_count(aggregate: &Aggregate) -> usize {
+    if Kind::of(aggregate) == Kind::Columns { Term::count(aggregate) } else { 1 }
+}
+
+fn term_at(aggregate: &Aggregate, position: usize) -> Term {
+    if Kind::of(aggregate) == Kind::Columns {
+        Term::at(aggregate, position)
+    } else {
+        Term::Value
+    }
 }
 
 const fn kept_values(aggregate: &Aggregate) -> KeptValues {
@@ -313,7 +319,7 @@ impl<'a> Source<'a> {
                 .get(position)
                 .and_then(|it| Element::new(it.data_type)),
             kept: kept_values(aggregate),
-            decay: first_decay(aggregate),
+            term: term_at(aggregate, 0),
             cleared_in: aggregate.cleared_in,
         })
     }

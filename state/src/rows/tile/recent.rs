@@ -1,6 +1,7 @@
 //! The newest values of a column. With inverted row versions, they are the oldest.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
@@ -16,7 +17,8 @@ const DISTINCT: u16 = 1 << 15;
 pub struct Recent {
     /// The number of values to keep, and the flag [`DISTINCT`].
     most: u16,
-    values: Vec<(RowVersion, Value)>,
+    /// Shared, so that a read copies no values from cached sums unless a newer row joins them.
+    values: Arc<Vec<(RowVersion, Value)>>,
 }
 
 impl Recent {
@@ -33,20 +35,25 @@ impl Recent {
         if index >= usize::from(kept.count) {
             return;
         }
+        let values = Arc::make_mut(&mut self.values);
         if kept.is_distinct {
-            match self.values.iter().position(|(_, it)| it.same_bits(value)) {
+            match values.iter().position(|(_, it)| it.same_bits(value)) {
                 Some(newer) if newer < index => return,
-                Some(older) => drop(self.values.remove(older)),
+                Some(older) => drop(values.remove(older)),
                 None => {}
             }
         }
-        self.values.insert(index, (version, value.clone()));
-        self.values.truncate(usize::from(kept.count));
+        values.insert(index, (version, value.clone()));
+        values.truncate(usize::from(kept.count));
     }
 
     /// Merges the values of `other`.
     pub(super) fn merge(&mut self, other: &Self) {
         self.most = self.most.max(other.most);
+        if self.values.is_empty() {
+            self.values = Arc::clone(&other.values);
+            return;
+        }
         let limit = usize::from(self.most & !DISTINCT);
         // The values of older tiles are not copied once there are enough.
         let oldest = self
@@ -59,16 +66,17 @@ impl Recent {
         if newer == 0 {
             return;
         }
-        self.values.extend_from_slice(&other.values[..newer]);
-        self.values.sort_by_key(|(version, _)| Reverse(*version));
+        let values = Arc::make_mut(&mut self.values);
+        values.extend_from_slice(&other.values[..newer]);
+        values.sort_by_key(|(version, _)| Reverse(*version));
         if self.most & DISTINCT != 0 {
-            for entry in std::mem::take(&mut self.values) {
-                if !self.values.iter().any(|(_, it)| it.same_bits(&entry.1)) {
-                    self.values.push(entry);
+            for entry in std::mem::take(values) {
+                if !values.iter().any(|(_, it)| it.same_bits(&entry.1)) {
+                    values.push(entry);
                 }
             }
         }
-        self.values.truncate(limit);
+        values.truncate(limit);
     }
 
     /// The values with their versions, the newest first.

@@ -1,7 +1,8 @@
 //! The value of an aggregate, from the merged tile of its window.
 
 use super::layout::{Kind, Source};
-use super::{ColumnTile, Distinct, Frequent, Layout, QuantileSketch, Recent, Squares, Tile, decay};
+use super::term::Term;
+use super::{ColumnTile, Distinct, Frequent, Layout, QuantileSketch, Recent, Squares, Tile, decay, moments};
 use crate::catalog::window::{Aggregate, Function};
 use crate::exact_sum::ExactSum;
 use crate::id::Timestamp;
@@ -9,6 +10,7 @@ use crate::row::RowVersion;
 use crate::time_span::SECOND;
 use crate::value::Value;
 use crate::value::list::List;
+use crate::value::vector::Vector;
 
 impl Layout<'_> {
     /// The value of an aggregate as of `at`, from the merged tile of its window.
@@ -48,11 +50,12 @@ fn of_summary(aggregate: &Aggregate, index: Option<usize>, merged: &Tile, at: Ti
     let number = |number: Option<f64>| number.map_or(Value::Null, Value::Float64);
     let count = |count: u64| Value::Int64(i64::try_from(count).unwrap_or(i64::MAX));
     let column = || merged.columns.get(index?);
-    let decayed = || index.and_then(|it| merged.columns.get(it..)).unwrap_or_default();
+    let adjacent = || index.and_then(|it| merged.columns.get(it..)).unwrap_or_default();
     let squares = || merged.details.squares.get(index?);
     let distinct = || merged.details.distinct.get(index?);
     let ranked = || merged.details.ranked.get(index?);
     match aggregate.function {
+        _ if aggregate.dimension > 0 => vector(aggregate, adjacent()).map_or(Value::Null, Value::Vector),
         Function::Count => count(column().map_or(0, |column| column.count)),
         Function::Sum => Value::Float64(column().map_or(0.0, |column| column.sum.value())),
         Function::Mean => number(column().and_then(ColumnTile::mean)),
@@ -66,10 +69,12 @@ fn of_summary(aggregate: &Aggregate, index: Option<usize>, merged: &Tile, at: Ti
             number(ranked().and_then(|ranked| ranked.quantile(aggregate.quantile_permille)))
         }
         Function::DecayedSum => {
-            let sum = decay::sum(decayed(), aggregate.half_life_micros, at);
+            let sum = decay::sum(adjacent(), aggregate.half_life_micros, at);
             number(Some(sum).filter(|it| it.is_finite()))
         }
-        Function::DecayedMean => number(decay::mean(decayed(), aggregate.half_life_micros)),
+        Function::DecayedMean => number(decay::mean(adjacent(), aggregate.half_life_micros)),
+        Function::Skewness => number(moments::skewness(adjacent())),
+        Function::Kurtosis => number(moments::kurtosis(adjacent())),
         Function::TopK
         | Function::TopShare
         | Function::LastN
@@ -80,6 +85,23 @@ fn of_summary(aggregate: &Aggregate, index: Option<usize>, merged: &Tile, at: Ti
         | Function::TimeSinceLast
         | Function::TimeSinceFirst => Value::Null,
     }
+}
+
+/// The sum or the mean of vectors, given the parts of their components; `None` for a mean of none, and if a sum overflows.
+#[allow(clippy::cast_possible_truncation, reason = "a vector has float32 components")]
+fn vector(aggregate: &Aggregate, parts: &[ColumnTile]) -> Option<Vector> {
+    let empty = ColumnTile::default();
+    let mut components = Vec::with_capacity(usize::from(aggregate.dimension));
+    for position in 0..usize::from(aggregate.dimension) {
+        let part = parts.get(position).unwrap_or(&empty);
+        let number = if aggregate.function == Function::Mean {
+            part.mean()?
+        } else {
+            part.sum.value()
+        };
+        components.push(number as f32);
+    }
+    Vector::new(&components)
 }
 
 /// `None` if the window has more distinct values than are counted.
@@ -107,21 +129,31 @@ fn of_kept(
             Some(Value::Float64(age as f64 / SECOND as f64))
         }
         Function::Trend => slope(values().rev().filter_map(Value::as_number).collect()).map(Value::Float64),
-        function => Some(of_summary(aggregate, Some(0), &summary(function, kept), at)),
+        Function::Count => Some(Value::Int64(i64::try_from(kept.len()).ok()?)),
+        Function::Sum | Function::Mean if aggregate.dimension == 0 => {
+            let mut sum = ExactSum::default();
+            sum.add_all(values().filter_map(Value::as_number));
+            let divisor = if aggregate.function == Function::Mean { kept.len() } else { 1 };
+            (divisor > 0).then(|| Value::Float64(sum.value() / divisor as f64))
+        }
+        _ => Some(of_summary(aggregate, Some(0), &summary(aggregate, kept), at)),
     }
 }
 
-/// A tile with these values, in the one part that a function reads.
-fn summary(function: Function, kept: &[(RowVersion, Value)]) -> Tile {
+/// A tile with these values, in the parts that an aggregate's function reads.
+fn summary(aggregate: &Aggregate, kept: &[(RowVersion, Value)]) -> Tile {
     let mut tile = Tile::EMPTY;
     let numbers = || kept.iter().filter_map(|(_, value)| value.as_number());
-    match Kind::of_function(function) {
+    match Kind::of_function(aggregate.function) {
         Kind::Columns => {
-            let mut column = ColumnTile::default();
-            for (version, value) in kept {
-                column.observe(*version, value.as_number().unwrap_or(0.0));
+            for position in 0..Term::count(aggregate) {
+                let term = Term::at(aggregate, position);
+                let mut column = ColumnTile::default();
+                for (version, value) in kept {
+                    term.observe(&mut column, *version, value);
+                }
+                tile.columns.push(column);
             }
-            tile.columns.push(column);
         }
         Kind::Squares => {
             let mut squares = Squares::default();

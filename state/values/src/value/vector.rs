@@ -40,6 +40,13 @@ impl Vector {
         u16::try_from(self.0.len() / NUMBER_BYTES).unwrap_or(u16::MAX)
     }
 
+    /// The component at a position, from 0.
+    #[inline]
+    pub fn component(&self, position: usize) -> Option<f32> {
+        let (numbers, _) = self.0.as_chunks::<NUMBER_BYTES>();
+        numbers.get(position).map(|number| f32::from_le_bytes(*number))
+    }
+
     /// Its components.
     pub fn numbers(&self) -> impl ExactSizeIterator<Item = f32> + '_ {
         let (numbers, _) = self.0.as_chunks::<NUMBER_BYTES>();

@@ -2,12 +2,15 @@
 
 use std::sync::Arc;
 
+use covey_state::Value;
 use covey_state::catalog::InstalledView;
 use covey_state::entity::EntityKey;
 use covey_state::rows::last_copies::EventCopy;
+use covey_state::rows::read::{self, AsOf, ReadTime, RowStatus};
 use covey_state::{Command, GroupId, Key, Record, Rejection, ViewId};
 use covey_streams::erased::search::{ErasedPage, ErasedSearch};
 use covey_streams::events::{self, StoredEvents};
+use covey_streams::joins::JoinedRow;
 use covey_streams::{Applied, Call, Catalog, Error, Groups, Scan};
 use futures::future::try_join_all;
 use tokio::time::Instant;
@@ -112,6 +115,36 @@ impl Groups for Access {
             })
         });
         Box::pin(try_join_all(reads))
+    }
+
+    fn read_joined(
+        &self,
+        view: &InstalledView,
+        column: usize,
+        rows: Vec<(GroupId, Vec<JoinedRow>)>,
+    ) -> Call<'_, Vec<Vec<Value>>> {
+        let mut reads = Vec::new();
+        for (group, rows) in rows {
+            let view = view.clone();
+            reads.push(self.read(group, move |data| {
+                if data.has_moved(rows.iter().map(|(entity, _)| entity)) {
+                    return Err(Rejection::Moved(group));
+                }
+                let value = |(entity, at): &JoinedRow| {
+                    let as_of = AsOf {
+                        read_time: ReadTime::Before(*at),
+                        through: None,
+                    };
+                    let row = read::latest_row(&data.state, entity, &view, as_of).expect(IN_MEMORY);
+                    let ttl = view.definition.ttl_micros;
+                    let row =
+                        row.filter(|it| read::row_status(it.event_time, ttl, *at) == RowStatus::Present);
+                    row.map_or(Value::Null, |it| it.value(column).clone())
+                };
+                Ok(rows.iter().map(value).collect())
+            }));
+        }
+        Box::pin(futures::future::try_join_all(reads))
     }
 
     fn read_copies(

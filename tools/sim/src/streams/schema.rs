@@ -157,6 +157,7 @@ impl View {
             event_key: vec![Field::Id.name().to_owned()],
             indexes: Vec::new(),
             computed: Vec::new(),
+            joined: Vec::new(),
             annotations: Annotations::default(),
             stream: Some(Self::Payments.name().to_owned()),
         }

@@ -250,6 +250,7 @@ fn view(id: ViewId, name: &str) -> InstalledView {
             annotations: Default::default(),
             indexes: Vec::new(),
             computed: Vec::new(),
+            joined: Vec::new(),
         },
         changed_at: Timestamp::from_micros(1),
         kept_since: None,

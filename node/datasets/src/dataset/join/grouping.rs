@@ -273,6 +273,7 @@ mod tests {
         ViewPlan {
             keys: view.join_keys.clone(),
             computed_keys: Vec::new(),
+            element: None,
             view,
             sources: [FeatureSource::Column(0)].into(),
             first: 0,

@@ -208,11 +208,11 @@ impl GridQuery {
         if self.label.is_none() {
             return Some(0.0);
         }
-        if !self.grid.is_complete(target_time) {
+        let end = self.grid.target_end(target_time);
+        if !self.grid.is_complete(end) {
             return None;
         }
         let position = |time: Timestamp| values.partition_point(|(at, _)| *at < time);
-        let end = target_time.plus_micros(self.grid.period_micros);
         let values = &values[position(target_time)..position(end)];
         let is_missing = |options: GridOptions| match values {
             [] => options.skip_empty,

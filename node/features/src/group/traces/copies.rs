@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 use std::ops::ControlFlow;
 
-use covey_state::catalog::computed::Origin;
+use covey_state::catalog::computed::{Origin, StreamRow};
 use covey_state::entity::EntityKey;
 use covey_state::monitoring::prediction_log::ServedRows;
+use covey_state::rows::event::Event;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::serving::outputs::parse_logged_name;
-use covey_state::{Fault, Key, Record, StateReader, Value};
+use covey_state::{Fault, Key, Record, Row, StateReader, Value};
 use serde::{Deserialize, Serialize};
 
 use super::events::{EventScan, SCANNED_MAX};
@@ -43,6 +45,8 @@ impl ValueScan {
         let mut next = None;
         let mut scanned = 0;
         let from = &self.erased.from;
+        // The lookups of these rows are in other records, which are read after the scan.
+        let mut joining = Vec::new();
         group.scan_borrowed(from, &mut |key, record| {
             if discriminant(key) != discriminant(from) || values.is_empty() {
                 return ControlFlow::Break(());
@@ -57,18 +61,46 @@ impl ValueScan {
                 && !self.whole.contains(id)
                 && !self.erased.matches(id, row)
             {
-                let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-                for (field, missing) in &mut values {
-                    for text in value_texts(&field.value(&id, &row.values, row.event_time)) {
-                        missing.remove(&text);
-                    }
+                if values.iter().any(|(field, _)| field.has_join()) {
+                    joining.push((id.clone(), row.clone()));
+                } else {
+                    remove_found(&mut values, id, row, JoinedValues::NONE);
                 }
-                values.retain(|(_, missing)| !missing.is_empty());
             }
             ControlFlow::Continue(())
         })?;
+        for (id, row) in joining {
+            if values.is_empty() {
+                return Ok(MissingValues { values, next: None });
+            }
+            let event = group.get(&Key::Event(id.clone(), self.erased.stream, EntityKey(Vec::new())))?;
+            let event = event.map(Event::try_from).transpose()?.unwrap_or_default();
+            remove_found(&mut values, &id, &row, &event.joined);
+        }
         Ok(MissingValues { values, next })
     }
+}
+
+/// Removes the values that a row has from the missing ones.
+fn remove_found(
+    values: &mut Vec<(Origin, BTreeSet<String>)>,
+    id: &EntityKey,
+    row: &Row,
+    joined: &JoinedValues,
+) {
+    let id: Vec<Value> = id.0.iter().map(Value::from).collect();
+    let row = StreamRow {
+        id: &id,
+        values: &row.values,
+        event_time: row.event_time,
+        joined,
+    };
+    for (field, missing) in values.iter_mut() {
+        for text in value_texts(&field.value(row)) {
+            missing.remove(&text);
+        }
+    }
+    values.retain(|(_, missing)| !missing.is_empty());
 }
 
 /// The ids of the predictions that have one of the values in its feature, or in an output that reads the feature.

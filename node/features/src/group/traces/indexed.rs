@@ -107,7 +107,7 @@ fn missing_values<'a>(
 const fn indexed(scan: &ValueScan, origin: &Origin) -> Option<IndexedField> {
     match origin {
         Origin::Field(field) => Some(IndexedField::Event(scan.erased.stream, *field)),
-        Origin::Computed(..) => None,
+        Origin::Computed(..) | Origin::Joined(..) => None,
     }
 }
 

@@ -89,7 +89,9 @@ impl ViewRead {
     /// Replaces the schema with the group's copy: the schema from another node lacks fields that later releases have added.
     pub(in crate::group) fn use_schema_of(&mut self, group: &dyn StateReader) -> Result<(), Fault> {
         let schema = Key::Schema(self.view.id, self.view.schema_version);
-        if let Some(Record::View(schema)) = group.get(&schema)? {
+        if let Some(Record::View(mut schema)) = group.get(&schema)? {
+            // The read may have a tolerance.
+            schema.definition.ttl_micros = self.view.definition.ttl_micros;
             self.view = schema.into();
         }
         Ok(())

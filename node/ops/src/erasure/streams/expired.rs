@@ -8,11 +8,13 @@
 
 use std::collections::BTreeMap;
 
-use covey_features::stream::Projection;
+use covey_features::stream::{Projection, kept_values};
 use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::computed::StreamRow;
 use covey_state::entity::EntityKey;
+use covey_state::rows::joined_values::JoinedValues;
 use covey_state::{Timestamp, Value};
 
 use super::erase_until;
@@ -34,13 +36,32 @@ pub(super) async fn erase(
         return Ok(());
     }
     let now = run.ctx.clock.now();
+    let oldest = views.iter().map(|it| it.stored_since(now)).max();
+    let expired = matches
+        .rows
+        .iter()
+        .filter(|(_, row)| Some(row.event_time) < oldest);
+    let kept = kept_values(
+        run.ctx,
+        run.caller,
+        stream,
+        expired.map(|(id, _)| id.clone()).collect(),
+    )
+    .await?;
     for view in views {
         let projection = Projection::new(stream, view)?;
         let oldest = view.stored_since(now);
         let mut newest = Newest::new();
         for (id, row) in matches.rows.iter().filter(|(_, row)| row.event_time < oldest) {
+            let joined = kept.get(id).unwrap_or(JoinedValues::NONE);
             let id: Vec<Value> = id.0.iter().map(Value::from).collect();
-            if let Some(entity) = projection.entity(&id, &row.values, row.event_time) {
+            let row = StreamRow {
+                id: &id,
+                values: &row.values,
+                event_time: row.event_time,
+                joined,
+            };
+            if let Some(entity) = projection.entity(row) {
                 raise(&mut newest, entity, row.event_time);
             }
         }

@@ -295,7 +295,7 @@ fn layout(catalog: &ControlState, entity: &Entity) -> KeyLayout {
     let names = key_names(entity);
     let mut aliases = BTreeSet::from([names.clone()]);
     for selection in services.flat_map(|service| &service.views) {
-        if views.iter().any(|view| view.definition.name == selection.view) {
+        if selection.element.is_none() && views.iter().any(|view| view.definition.name == selection.view) {
             aliases.insert(
                 names
                     .iter()

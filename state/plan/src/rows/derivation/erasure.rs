@@ -18,7 +18,7 @@ use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::last_copies::{RecoveryNotes, Withheld};
 use covey_state::rows::read::event_of;
 
-use super::{check_owned, enqueue, require_head};
+use super::{check_owned, enqueue, joined, require_head};
 use crate::draft::{Draft, PlanError};
 use crate::rows::events::EventChanges;
 use crate::rows::{Batch, key_ranges, last_copies, put_rows};
@@ -179,6 +179,7 @@ pub(crate) fn erase_versions(
             outdated.push((id.clone(), current.row));
         }
         last_copies::erase_versions(draft, view, id, &mut remaining, erased);
+        joined::forget_unused(draft, view, id, &mut remaining, oldest)?;
         release(&mut remaining);
         draft.put(key, remaining);
         events.push(id.clone());

@@ -87,6 +87,7 @@ fn grid() -> GridSpine {
         until: START.plus_micros(DAY),
         every_micros: DAY,
         period_micros: DAY,
+        calendar: None,
         horizons: vec![1],
         function: LabelFunction::Sum,
         delay_micros: 0,

@@ -1,8 +1,12 @@
 //! Samples of the formats that cluster version 5 adds.
 
+use covey_state::catalog::calendar::Calendar;
 use covey_state::catalog::event_roles::{EventDefinition, KnownAt};
+use covey_state::catalog::joined::JoinedColumn;
 use covey_state::catalog::load::LoadCommand;
+use covey_state::catalog::stream::Field;
 use covey_state::catalog::transformation::Expression;
+use covey_state::catalog::window::{Aggregate, Function, Tumbling};
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::Erasure;
 use covey_state::governance::lifecycle::LifecycleCommand;
@@ -13,6 +17,7 @@ use covey_state::registry::typed::TypedSignature;
 use covey_state::rows::derivation::OutboxEntry;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::rows::event_rules::Writer;
+use covey_state::rows::joined_values::{JoinedValue, JoinedValues};
 use covey_state::rows::last_copies::Content;
 use covey_state::serving::deployment::Deployment;
 use covey_state::topology::recovery::RecoveryCommand;
@@ -99,6 +104,48 @@ fn repaired_cluster() -> Vec<u8> {
     control.lose(&[(1, 10)]);
     control.repair();
     minicbor::to_vec(control.0.get(&Key::Cluster).expect("it is stored")).expect("records can be encoded")
+}
+
+fn lookups() -> JoinedValues {
+    let mut lookups = JoinedValues::default();
+    lookups.keep(&JoinedValue {
+        target: (samples::VIEW, Field::Key(0)),
+        keys: vec![(Field::Column(1), covey_state::Value::Int64(7))],
+        event_time: covey_state::Timestamp::from_micros(5),
+        value: covey_state::Value::String("food".to_owned()),
+    });
+    lookups
+}
+
+fn keep_joined() -> Command {
+    Command::Stream(StreamCommand::KeepJoined(
+        samples::VIEW,
+        vec![(EntityKey::integer(9), lookups())],
+    ))
+}
+
+/// A view with a joined column, and a window over it on a calendar.
+fn joining_view() -> Command {
+    let calendar = Calendar::declared(
+        "3mo".parse().unwrap(),
+        Some("Europe/Berlin".to_owned()),
+        Some("2020-02-01"),
+    );
+    let tumbling = Tumbling {
+        calendar: calendar.unwrap(),
+        periods: 2,
+        lag: 1,
+    };
+    let mut view = samples::payments();
+    view.aggregates = vec![Aggregate::new("cost", Function::Skewness, 0).over(tumbling)];
+    view.joined.push(JoinedColumn {
+        name: "cost".to_owned(),
+        view: "products".to_owned(),
+        column: "price".to_owned(),
+        keys: [("item".to_owned(), "sku".to_owned())].into(),
+        tolerance_micros: Some(9),
+    });
+    Command::PutView(view)
 }
 
 fn repair_order() -> Command {
@@ -199,6 +246,8 @@ fn commands() -> Vec<(&'static str, Command)> {
             Command::ReplaceNode(covey_state::NodeId::new(2), replacement()),
         ),
         ("Stream.RepairOrder", repair_order()),
+        ("Stream.KeepJoined", keep_joined()),
+        ("PutView.joined", joining_view()),
         ("StartPipeline.drift", start(7, drift(0))),
         ("StartPipeline.retest", start(7, RETEST)),
         ("StartPipeline.schedule", start(7, Cause::Schedule)),
@@ -387,6 +436,12 @@ pub(super) fn encodings() -> Lines {
     lines.insert(
         ["record", "Event.source_row", "numbered"].map(str::to_owned),
         hex::encode(record.encode_numbered(Vec::new())),
+    );
+    let mut joined = covey_state::rows::event::Event::default();
+    joined.joined = lookups();
+    lines.insert(
+        ["record", "Event.joined", "numbered"].map(str::to_owned),
+        hex::encode(covey_state::Record::from(joined).encode_numbered(Vec::new())),
     );
     let claim = TestGroup::default().execute(Command::ClaimSequence(sequence_claims::every_kind()));
     lines.insert(
