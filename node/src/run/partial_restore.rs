@@ -353,6 +353,9 @@ impl Origin<'_> {
             .iter_mut()
             .for_each(|column| column.renamed_from.clear());
         definition.stream = self.local(&definition.stream);
+        for join in &mut definition.joined {
+            join.view = self.local(&join.view);
+        }
         Ok(definition)
     }
 

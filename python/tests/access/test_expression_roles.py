@@ -288,3 +288,31 @@ def test_a_joined_value_has_the_marks_of_its_table_also_later_ones(clients):
     events.training_set([events.by(device["kind"]).count("1d")], label="bad", name="keyed")
     with pytest.raises(covey.InvalidError, match="join keys are never masked"):
         admin.table("devices", owners, pii=["kind"])
+
+
+@pytest.mark.filterwarnings("ignore:.*is masked for you", "ignore:.*null")
+def test_a_logged_joined_value_stays_masked_after_its_view_is_purged(clients, directory):
+    admin, engineer = clients["admin"], clients["engineer"]
+    rows = logins().assign(id=range(200))
+    events = admin.events("checkins", rows, id="id", time="ts")
+    salaries = [{"device": it, "salary": 987_654.0} for it in set(rows["device"])]
+    salary = events.join(admin.table("salaries", salaries, key="device", pii=["salary"]))["salary"]
+    data = events.training_set([events["tries"], events.by()[salary].max("30d").alias("most")], label="bad")
+    endpoint = data.train(parameters={"n_estimators": 1}).deploy()
+    endpoint.score(rows.tail(3), record=False)
+    assert "987654" in str(admin.prediction_log(endpoint.name, flush=True).to_pylist())
+
+    endpoint.delete()
+    events.delete()
+    # The task that purges deleted views also deletes replaced rows, but only after a grace period.
+    admin.push("salaries", salaries, time="2026-01-01", replace=True)
+    launcher.wait_until(
+        lambda: any("deleted replaced rows" in it.read_text() for it in directory.rglob("n*.log"))
+    )
+
+    others = admin.events("checkouts", rows, id="id", time="ts")
+    others.training_set([others["tries"]], label="bad").train(parameters={"n_estimators": 1}).deploy(
+        endpoint.name
+    )
+    assert "987654" in str(admin.prediction_log(endpoint.name).to_pylist())
+    assert "987654" not in str(engineer.prediction_log(endpoint.name).to_pylist())

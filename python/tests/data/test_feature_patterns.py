@@ -370,8 +370,13 @@ def test_at_least_46_patterns_match_duckdb_online_in_a_training_set_and_after_a_
             "Training"
         ]
     shell.environment["COVEY_ENDPOINT"] = client.node.endpoint
-    shell.run(f"covey backup create backups && covey restore backups --only project/{project} --as restored")
+    output = shell.run(
+        f"covey backup create backups && covey restore backups --only project/{project} --as restored 2>&1"
+    )
+    assert "not restored: view" not in output
     with covey.connect(client.node.endpoint, project="restored", timeout=120) as restored:
+        with covey.connect(client.node.endpoint, project=project) as original:
+            assert restored.list("view")["name"] == original.list("view")["name"]
         copy = restored.events("orders")
         assert_matches(
             database, copy, copy.training_set([it for it, _ in patterns(copy)], label="y").to_pylist()

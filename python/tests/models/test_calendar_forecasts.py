@@ -70,6 +70,10 @@ def test_labels_lags_and_forecasts_follow_the_calendar(client, name, tmp_path):
         {"shop": ["a"]}, time=starts[-4] + pd.Timedelta(hours=3), features=True
     )
     assert served["target_time"].to_pylist() == list(starts[-4:-2])
+    assert (
+        endpoint.forecast({"shop": ["a"]}, time=f"{starts[-4]:%Y-%m-%d}")["target_time"][0].as_py()
+        == starts[-4]
+    )
     assert served["lag"].to_pylist() == lagged["a"].iloc[-4:-2].tolist()
 
     (tmp_path / "all.yaml").write_text(endpoint.to_yaml())

@@ -139,6 +139,7 @@ pub(crate) fn declare_view(
         &definition.entity,
     )?;
     feature_view::check(definition, &entity.join_keys, draft.version)?;
+    let definition = &evolution::with_dimensions(definition);
     check_annotations(&definition.annotations)?;
     vector_index::check(definition)?;
     check_grants(draft, definition)?;

@@ -109,7 +109,11 @@ impl Erase {
         // A new backup would hold the entities too.
         check_rewrites(reply.get_ref())?;
         match backups {
-            Some(backups) => backups.run(client).await,
+            Some(backups) => backups.run(client).await.map_err(|error| {
+                error.after_partial_change(
+                    "the entities were erased, but earlier backups may still contain their data",
+                )
+            }),
             None => {
                 print_notice(
                     "backups still contain the data: rerun with --replace-backups FOLDER to remove it from them",

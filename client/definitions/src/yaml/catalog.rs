@@ -355,6 +355,7 @@ mod tests {
             features: Vec::new(),
             role: "buyer".to_owned(),
             keys: [("user_id".to_owned(), "buyer_id".to_owned())].into(),
+            ..v1::ViewSelection::default()
         };
         assert_eq!(v1::FeatureService::try_from(service).unwrap().views, [expected]);
     }

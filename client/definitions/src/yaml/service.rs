@@ -1,7 +1,6 @@
 //! `kind: FeatureService`: the YAML definition of a model's features.
 
 use std::collections::BTreeMap;
-use std::num::NonZeroU32;
 
 use covey_proto::convert::expression::parse;
 use covey_proto::v1;
@@ -28,7 +27,7 @@ struct SelectionDefinition {
     /// Columns are null if their row is older than this.
     tolerance: Option<TimeSpan>,
     /// If a list feature supplies the join key, the position of the element, from 1.
-    element: Option<NonZeroU32>,
+    element: Option<u32>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -92,13 +91,19 @@ impl TryFrom<ServiceDefinition> for v1::FeatureService {
             );
         }
         let view = |each: SelectionDefinition| {
+            if each.element == Some(0) {
+                return Err(format!(
+                    "field `element` of view `{}` is 0, but the first position is 1",
+                    each.view
+                ));
+            }
             Ok(v1::ViewSelection {
                 view: each.view,
                 features: each.features,
                 role: each.role,
                 keys: each.keys,
                 tolerance_micros: tolerance_micros(each.tolerance)?,
-                element: each.element.map_or(0, NonZeroU32::get),
+                element: each.element.unwrap_or(0),
             })
         };
         let request = |each: RequestDefinition| {

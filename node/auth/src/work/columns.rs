@@ -187,6 +187,9 @@ pub(super) async fn of_candidate(
         for column in features.iter().flat_map(|it| view.exposed_columns(it)) {
             let names = column.renamed_from.iter().chain([&column.name]);
             columns.extend(sources(&control, Owner::View(&view.name), names));
+            if let Some(join) = view.join(&column.name) {
+                columns.extend(sources(&control, Owner::View(&join.view), [&join.column]));
+            }
         }
     }
     for feature in service.request.iter().filter(|it| is_read(&it.name)) {

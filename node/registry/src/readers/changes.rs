@@ -161,6 +161,14 @@ pub fn check_serving<'a>(
             .views
             .iter()
             .filter_map(|it| catalog.views.get(&it.view.definition.name))
+            .flat_map(|view| {
+                let joined = view
+                    .stored()
+                    .joined
+                    .iter()
+                    .filter_map(|it| catalog.views.get(&it.view));
+                joined.chain([view])
+            })
             .flat_map(possible_reads)
             .all(|read| authorize(&read).is_ok());
         let rollout = record.progress.as_ref().and_then(|it| it.current.as_ref());

@@ -95,6 +95,8 @@ fn entities_views_and_services_round_trip() {
             features: vec!["temp".to_owned()],
             role: Some("start".to_owned()),
             keys: [("origin".to_owned(), "start_airport".to_owned())].into(),
+            tolerance_micros: Some(5),
+            element: Some(2),
         }],
         request: vec![RequestFeature {
             name: "hour".to_owned(),

@@ -12,8 +12,8 @@ from ..errors import ConflictError, InvalidError, PermissionDeniedError, StateEr
 from ..offline import datasets
 from ..presentation.progress import progress_callback
 from ..values.arguments import listed, plain
-from ..values.calendars import Length
-from ..values.durations import Timestamp, timestamp_micros
+from ..values.calendars import Length, local_timestamp
+from ..values.durations import Timestamp
 from ..values.timelines import Timeline
 from ..wire import features_pb2 as wire
 from . import alignment, hindsight
@@ -104,8 +104,9 @@ def compile_features(target: Target, features: Iterable[Expression], name: str) 
 def spine(target: Target, compiled: Compiled, period: Period, *, strict: bool = False) -> Examples:
     """The examples in a period, which defaults to that of the labeled events."""
     (since, until), events, label = period, target.events, target.label
-    start = None if since is None else timestamp_micros("since", since)
-    end = None if until is None else timestamp_micros("until", until)
+    calendar = target.grid.wire(None, 0, 0).calendar if target.grid else wire.Calendar()
+    start = None if since is None else local_timestamp(calendar, "since", since)
+    end = None if until is None else local_timestamp(calendar, "until", until)
     found = hindsight.survey(target, (start, end))
     if not found.examples:
         subject = "events" if label is None else f"events with a value of `{label}`"

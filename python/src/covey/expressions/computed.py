@@ -95,6 +95,10 @@ def as_key(node: Expression) -> Expression:
     """A string or an integer that is equal for equal values."""
     if node.type in _KEY_TYPES:
         return node
+    if isinstance(node, Lookup):
+        reason = f"by: `{node}` is of type {node.type}, but a joined key is a string or an int64"
+        next_step = f"store the column as one, as with types={{{node.column!r}: 'int64'}} in a new table"
+        raise ArgumentTypeError(reason, next_step)
     is_whole = isinstance(node, Operation) and node.operator in ("floor", "ceil")
     if node.type in ("bool", "int32") or is_whole:
         sql = "cast({} as int64)"

@@ -20,7 +20,8 @@ from ..offline import datasets
 from ..offline.pipelines import runs_of
 from ..registry.versions import find_version
 from ..transport import api, effects
-from ..values.durations import Duration, Timestamp, timestamp_micros
+from ..values.calendars import local_timestamp
+from ..values.durations import Duration, Timestamp
 from ..wire import definitions_pb2 as wire
 from ..wire import features_pb2, monitoring_pb2, registry_pb2, serving_pb2
 from . import (
@@ -122,7 +123,8 @@ class Endpoint:
         """Forecasts every horizon for rows of keys, from the start of the period that has `time` or now."""
         if not self.target.grid:
             raise InvalidError(f"`{self.name}` is not a forecast", "call `score`")
-        grid, at = self._grid(), versions.now() if time is None else timestamp_micros("time", time)
+        grid = self._grid()
+        at = versions.now() if time is None else local_timestamp(grid.calendar, "time", time)
         rows = forecasts.requests(self.target, grid, self.events.read(keys), at)
         return self._forecast(rows, grid, {"features": features})
 

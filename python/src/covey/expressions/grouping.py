@@ -98,7 +98,7 @@ class Lag(Expression):
     """A column's value for the period that starts some time before a forecast's target."""
 
     values: GroupColumn
-    length: Length
+    distance: Length
 
 
 @dataclass(frozen=True, eq=False, repr=False)

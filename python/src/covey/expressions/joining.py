@@ -20,6 +20,9 @@ def joined_table(plain: JoinedTable, tolerance: Duration | None, limit: int | No
     """A join with these options."""
     prefix, code = plain.prefix, plain.code.removesuffix(")")
     if micros := tolerance_micros(tolerance):
+        if "valid_from" in plain.table.settings:
+            reason = f"`tolerance` is {tolerance!r}, but the rows of `{plain.table.name}` have no time"
+            raise ArgumentValueError(reason, "omit it, or store the table with `time`")
         prefix += f"_within_{format_duration(micros)}"
         code += f", tolerance={tolerance!r}"
     if limit is not None:

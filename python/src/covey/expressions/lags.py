@@ -23,9 +23,9 @@ def sql(node: Lag, grid: Grid | None, to_sql: Callable[[Expression], str], keeps
             f"`{node}` exists only in forecasts", "use a window with an `offset`, or a `covey.Period`"
         )
     timeline = Timeline(grid.wire(None, 0, 0))
-    periods = node.length.in_periods(timeline.length)
+    periods = node.distance.in_periods(timeline.length)
     if periods is None or periods < min(grid.horizons):
-        next_step = "pass a multiple of `period` that is at least the first horizon"
+        next_step = f"pass a multiple of `period`, {timeline.length}, that is at least the first horizon"
         raise InvalidError(f"`{node}` is not a period before the origin", next_step)
     # A sum or a count does not tell a period before the series began from one without events.
     checks_start = grid.function in ("sum", "count")

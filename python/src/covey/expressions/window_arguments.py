@@ -7,7 +7,7 @@ from numbers import Integral
 from typing import Any, TypeAlias
 
 from ..errors import ArgumentValueError
-from ..values.calendars import Period
+from ..values.calendars import Period, is_months
 from ..values.durations import Duration, duration_micros, format_duration
 
 # A duration, `"lifetime"`, or periods of a calendar.
@@ -33,6 +33,9 @@ def checked_length(window: Span) -> str | Period:
         return window
     if isinstance(window, str) and window in _TO_DATE:
         return Period(_TO_DATE[window])
+    if is_months(window):
+        next_step = f"pass days such as '30d', or calendar months as covey.Period({window!r}) or 'mtd'"
+        raise ArgumentValueError(f"window: `{window}` is not a valid duration", next_step)
     return LIFETIME if window == LIFETIME else checked_duration("window", window)
 
 

@@ -9,16 +9,17 @@ from numbers import Integral
 from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
-from ..errors import ArgumentValueError
+from ..errors import ArgumentValueError, InvalidError
 from ..wire import features_pb2 as wire
 from .arguments import plain
-from .durations import HOUR, Duration, duration_micros, format_duration
+from .durations import HOUR, NOW, Duration, Timestamp, duration_micros, format_duration, timestamp_micros
 
 _EPOCH = datetime(1970, 1, 1)
 # A Monday.
 _DEFAULT_ANCHOR = datetime(2001, 1, 1)
 _MICROSECOND = timedelta(microseconds=1)
 _MONTHS = re.compile(r"(\d{1,6})(mo|months?|y|years?)")
+_OFFSET = re.compile(r"[T ]\d.*[Zz+-]")
 _COUNT_MAX = 10_000
 
 
@@ -34,7 +35,13 @@ class Length:
         """Reads a duration, or calendar months or years such as `3mo` or `1y`."""
         if isinstance(length, str) and (found := _MONTHS.fullmatch(length)):
             return cls(int(found[1]) * (12 if found[2].startswith("y") else 1), 0)
-        return cls(0, duration_micros(field, length))
+        try:
+            return cls(0, duration_micros(field, length))
+        except InvalidError:
+            reason = f"{field}: `{length}` is not a valid duration"
+            raise InvalidError(
+                reason, "pass one such as 6h, 1d or 1w, or months such as 1mo, 3mo or 1y"
+            ) from None
 
     def in_periods(self, period: Length) -> int | None:
         """How many periods it has, if that is a positive integer."""
@@ -125,6 +132,22 @@ def window_name(message: wire.Calendar, count: int, lag: int) -> str:
     """How the cluster names a window over periods, such as `1mo_to_date` or `3x1mo_lag1`."""
     length = f"{length_of(message)}" if count == 1 else f"{count}x{length_of(message)}"
     return f"{length}_lag{lag}" if lag else f"{length}_to_date"
+
+
+def is_months(length: object) -> bool:
+    """Whether a length is written in months or years."""
+    return isinstance(length, str) and bool(_MONTHS.fullmatch(length))
+
+
+def local_timestamp(message: wire.Calendar, field: str, timestamp: Timestamp) -> int:
+    """Converts a time to microseconds. A date, or a time without an offset, is local."""
+    micros = timestamp_micros(field, timestamp)
+    value = plain(timestamp)
+    if isinstance(value, str):
+        is_local = value != NOW and not _OFFSET.search(value)
+    else:
+        is_local = getattr(value, "tzinfo", None) is None
+    return _instant(message, _EPOCH + micros * _MICROSECOND) if is_local else micros
 
 
 def follows_clock(message: wire.Calendar) -> bool:

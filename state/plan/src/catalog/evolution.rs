@@ -14,8 +14,7 @@ use covey_state::value::DataType;
 /// Maximum number of stored columns, and of stored aggregates, including dropped ones.
 const STORED_MAX: usize = 2_000;
 
-/// The declaration with [`covey_state::catalog::window::condition::Condition::rounded`] set for the columns that hold float32 values,
-/// and with [`Aggregate::dimension`].
+/// The declaration with [`covey_state::catalog::window::condition::Condition::rounded`] set for the columns that hold float32 values.
 ///
 /// An aggregate that was stored without it is a different aggregate, so it keeps its tiles and the revisions that pin it.
 pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &FeatureView) -> FeatureView {
@@ -36,6 +35,12 @@ pub(super) fn round_constants(previous: Option<&InstalledView>, declared: &Featu
             .is_some_and(holds_float32);
         condition.rounded = if is_float32 { condition.constant.inexact_float32() } else { None };
     }
+    resolved
+}
+
+/// The declaration with [`Aggregate::dimension`] set.
+pub(super) fn with_dimensions(declared: &FeatureView) -> FeatureView {
+    let mut resolved = declared.clone();
     for aggregate in &mut resolved.aggregates {
         let column = declared.columns.iter().find(|it| it.name == aggregate.column);
         aggregate.dimension = column.map_or(0, |it| aggregate.function.summed_dimension(it.data_type));

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use covey_state::catalog::{FeatureService, FeatureView, InstalledView, ViewSelection, is_lookup_key};
 use covey_state::key::Key;
 use covey_state::machine::validation::invalid;
+use covey_state::machine::version::ClusterFeature;
 use covey_state::value::DataType;
 
 use crate::draft::{Draft, PlanError};
@@ -67,6 +68,7 @@ fn find_problem(
         }
         join_keys.push(installed.join_keys);
     }
+    let is_extended = draft.version.supports(ClusterFeature::ComputedFeatures);
     let mut depths = vec![0_usize; service.views.len()];
     for (position, (selection, keys)) in service.views.iter().zip(&join_keys).enumerate() {
         for key in keys
@@ -92,6 +94,13 @@ fn find_problem(
                         "`{name}` is {found}, but `element` needs a list of {}",
                         key.data_type
                     )
+                }
+                Some((_, found))
+                    if selection.element.is_none()
+                        && is_extended
+                        && found.element() == Some(key.data_type) =>
+                {
+                    format!("`{name}` is {found}; select one of its keys with `element`")
                 }
                 Some((_, found)) if selection.element.is_none() && found != key.data_type => {
                     format!(

@@ -71,11 +71,13 @@ fn delete_view(draft: &mut Draft<'_>, name: &str) -> Result<(), PlanError> {
     Ok(())
 }
 
-/// Drops a tombstone. One with PII columns stays, because prediction logs may still hold their values.
+/// Drops a tombstone. One with PII or joined columns stays, because prediction logs may still hold their values.
 pub(crate) fn mark_purged(draft: &mut Draft<'_>, id: ViewId) -> PlanResult {
     let key = Key::DeletedView(id);
     match draft.get::<InstalledView>(&key)? {
-        Some(view) if view.stored().columns.iter().any(|column| column.pii) => {
+        Some(view)
+            if view.stored().columns.iter().any(|column| column.pii) || !view.stored().joined.is_empty() =>
+        {
             draft.put(
                 key,
                 InstalledView {
