@@ -45,18 +45,20 @@ EFFECTIVE = {
     "FeatureView": (
         "name description entity columns ttl_micros future_tolerance_micros aggregates retention_micros "
         "indexes "
-        "event_key stream computed owner tags"
+        "event_key stream computed joined owner tags"
     ),
+    "JoinedColumn": "name view column keys tolerance_micros",
+    "Calendar": "months length_micros time_zone anchor_micros",
     "Column": "name data_type nullable rules pii element dimension renamed_from model_readers",
     "Rule": "min max one_of",
     "VectorIndex": "column similarity connectivity build_effort search_effort filter_columns",
     "ValueList": "values",
     "Aggregate": (
         "column function window_micros condition quantile step_micros name count offset_micros lifetime "
-        "half_life_micros"
+        "half_life_micros calendar periods lag"
     ),
     "FeatureService": "name description views request owner tags transformations",
-    "ViewSelection": "view features role keys",
+    "ViewSelection": "view features role keys tolerance_micros element",
     "RequestFeature": "name data_type element dimension pii",
     "Transformation": "name expression",
     "Source": "name view from rename every_micros options",
@@ -72,7 +74,7 @@ EFFECTIVE = {
     "Spine.ViewSpine": "view timestamp from_micros until_micros keep_ties at_arrival filter",
     "Spine.GridSpine": (
         "view from_micros until_micros every_micros period_micros horizons function delay_micros "
-        "skip_empty skip_inactive"
+        "skip_empty skip_inactive calendar every_periods"
     ),
     "Spine.FileSpine": "artifact timestamp",
     "Spine.ServedSpine": "deployment from_micros until_micros recompute",

@@ -50,6 +50,12 @@ def test_a_duration_means_the_same_as_in_pandas(text: str) -> None:
     "text", ["1M", "1MS", "1y", "1mo", "7", "", "-1d", "1h,2m", "0.0001ms", "9" * 20 + "d"]
 )
 def test_an_ambiguous_duration_is_rejected(text: str) -> None:
+    with pytest.raises(covey.InvalidError, match=r"^window: "):
+        duration_micros("window", text)
+    # Months and years have no fixed length, but they are periods of the calendar.
+    if months := {"1y": 12, "1mo": 1}.get(text):
+        assert covey.Grid(text, [1]).wire("v", 0, 1).calendar.months == months
+        return
     with pytest.raises(covey.InvalidError, match=r"^period: "):
         covey.Grid(text, [1]).wire("v", 0, 1)
 

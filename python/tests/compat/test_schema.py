@@ -28,6 +28,9 @@ PYTHON_PATHS = [
     (r"\.from$", ".since"),
     (r"\.views\.as$", ".views.role"),
     (r"\.aggregates\.(k|n|last)$", ".aggregates.count"),
+    (r"\.aggregates\.period$", ".aggregates.window.length"),
+    (r"\.aggregates\.periods$", ".aggregates.window.count"),
+    (r"\.aggregates\.(time_zone|anchor|lag)$", r".aggregates.window.\1"),
     (r"\.(rollout\.limits|replicas\.target)\.", lambda it: f".{it[1].split('.')[0]}."),
     (r"\.(steps|cases|others|fallback)\.(model|alias|version)$", r".\1.member.\2"),
     (r"\.others\.member\.", ".others."),
@@ -39,6 +42,7 @@ YAML_ONLY = re.compile(
     r"|Deployment\.(outputs\.rules\.(code|when)|rollout\.(limits|steps\.(share|for))|replicas\.target)"
     r"|Deployment\.(average\.others\.weight|retrieval\.sources\.(list|nearest))"
     r"|FeatureView\.computed\.(name|expression)|Model\.(command|image|files)|Pipeline\.run(\..*)?"
+    r"|FeatureView\.aggregates\.(series|per(\.column|\.values)?)"
 )
 PYTHON_ONLY = re.compile(r"FeatureService\.pii|.*\.member")
 

@@ -12,6 +12,7 @@ from support.manual import read
 from support.orders import BERLIN, SMALL, START, Orders, mode, new_project, window
 
 import covey
+from covey.expressions.elements import each
 
 pytestmark = pytest.mark.filterwarnings("ignore:.*null")
 
@@ -289,10 +290,17 @@ def test_yaml_declares_the_same_and_keeps_stored_expressions(scoped, tmp_path):
 
 
 def test_every_expression_of_the_cookbook_has_values(scoped):
-    rows = [it | {"fraud": it["y"]} for it in Orders().first]
+    rows = [it | {"fraud": it["y"], "device": {"os": it["email"]}} for it in Orders().first]
+    catalog = [
+        {"item": item, "since": START - timedelta(days=n), "cost": n / 2, "embedding": [1.0, float(n)]}
+        | {"department": "food" if n % 2 else "other"}
+        for n, item in enumerate(["tea", "jam", "egg", "oil", "rye"], start=1)
+    ]
+    products = scoped.table("products", catalog, key="item", time="since", types={"embedding": "vector(2)"})
     orders = scoped.events("orders", rows, id="id", time="ts")
     people = scoped.table("people", [{"email": "ann@x.org", "age": 41}], key="email")
     names = {"orders": orders, "user": orders.by("user"), "ts": orders["ts"], "people": people}
+    names |= {"covey": covey, "products": products, "product": orders.join(products)}
     names["total"] = orders["qty"] * orders["price"]
     page = read("docs/guides/feature-cookbook.md").replace("\\|", "|")
     cells = [it for line in page.splitlines() if line.startswith("|") for it in re.findall("`(.*?)`", line)]
@@ -303,7 +311,8 @@ def test_every_expression_of_the_cookbook_has_values(scoped):
     data = orders.training_set(expressions, label="y")
 
     for code, expression in zip(codes, expressions, strict=True):
-        assert len({str(it) for it in data[expression.name].to_pylist()}) > 1, code
+        values = {str(value) for it in each(expression) for value in data[it.name].to_pylist()}
+        assert len(values) > 1, code
 
 
 def test_only_a_derived_view_computes_columns(scoped):

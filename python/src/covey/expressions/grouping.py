@@ -568,10 +568,11 @@ class GroupColumn(Guided):
         **parameter: Any,
     ) -> Window:
         group, events = self.group, self.group.events
-        adds_vectors = method in ("sum", "mean") and self.type.startswith("vector")
-        if method in _NUMERIC_FUNCTIONS and not adds_vectors:
+        adds = method in ("sum", "mean")
+        adds_vectors = adds and self.type.startswith("vector")
+        if method in _NUMERIC_FUNCTIONS:
             values = Expression(self.column, self.type, self.code) if self.computed else events[self.column]
-            require(method, values, (*NUMBERS, "bool"))
+            require(method, values, (*NUMBERS, "bool", *(["vector"] if adds else [])))
         function, kind = _FUNCTIONS.get(method) or (
             _NUMERIC_FUNCTIONS[method],
             "{}" if adds_vectors else "float64",
