@@ -135,6 +135,7 @@ def start(
     python_runtime: bool = False,
     options: Sequence[str] = (),
     timeout: float | str | None = None,
+    token: str | None = None,
 ) -> Client:
     """Starts a local node in a directory and connects to it.
 
@@ -150,11 +151,13 @@ def start(
             register a model can then run code as you. Has no effect on a node that is already running.
         options: Additional `covey start` options, such as `["--memory", "4GiB"]`.
         timeout: The request timeout, in seconds or as a string such as `90s`. Defaults to 30 seconds.
+        token: The token for a directory that has authentication enabled. `COVEY_TOKEN` is not used, because
+            it may belong to another cluster.
     """
     options = _names("options", options) + (["--python-runtime", sys.executable] if python_runtime else [])
     local_node = _node.run(Path(folder), port=port, stays=stays, options=options)
     try:
-        client = Client(_local_access(local_node.endpoint, timeout), local_node)
+        client = Client(_local_access(local_node.endpoint, timeout, token), local_node)
         client._connection.run(_check_connection(client._connection.access))  # noqa: SLF001 (package-internal)
         local_node.remember()
     except BaseException:

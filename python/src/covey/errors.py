@@ -112,7 +112,8 @@ _ERRORS_BY_STATUS: dict[grpc.StatusCode, tuple[type[Error], str]] = {
     ),
     grpc.StatusCode.UNAUTHENTICATED: (
         UnauthenticatedError,
-        "pass a token with covey.connect(..., token=...) or COVEY_TOKEN, or log in with `covey login`",
+        "pass `token` to covey.connect or covey.start, set COVEY_TOKEN for covey.connect, or log in with "
+        "`covey login`",
     ),
     grpc.StatusCode.PERMISSION_DENIED: (PermissionDeniedError, "ask an admin for this permission"),
     grpc.StatusCode.UNAVAILABLE: (UnavailableError, "see `Client.doctor` or `covey status`, and retry"),

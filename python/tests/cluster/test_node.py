@@ -13,6 +13,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
+from support.launcher import enable_auth
 
 import covey
 from covey.node import _is_locked
@@ -35,6 +36,17 @@ def wait_stopped(directory: Path) -> None:
     while _is_locked(directory):
         assert time.monotonic() < deadline, "the node still runs"
         time.sleep(0.05)
+
+
+def test_a_directory_with_authentication_starts_with_a_token(tmp_path: Path) -> None:
+    with covey.start(tmp_path / "shop") as client:
+        client.table("cards", [{"card": "a", "limit": 5}], key="card")
+        token = enable_auth(client)["root"]
+
+    with pytest.raises(covey.UnauthenticatedError, match=r"pass `token` to covey\.connect or covey\.start"):
+        covey.start(tmp_path / "shop")
+    with covey.start(tmp_path / "shop", token=token) as client:
+        assert client.table("cards").keys == ["card"]
 
 
 def test_a_directory_keeps_its_data_and_has_one_node_at_a_time(tmp_path: Path) -> None:

@@ -34,6 +34,10 @@ def features(e):
         (user[total > 50].mean("lifetime"), window(f"({both} > 50)", "avg(v::int)")),
         (user[e["email"].lower()].n_unique("3d"), window("lower(@.email)", "count(distinct v)", days=3)),
         (user[e["price"] ** 3].mean("7d"), window("pow(@.price, 3)", "avg(v)", days=7)),
+        (
+            user[covey.when(e["qty"] > 1, e["price"], None)].mean("7d"),
+            window("(case when @.qty > 1 then @.price end)", "avg(v)", days=7),
+        ),
         (user[e["weights"].sum()].sum("7d"), window("list_sum(@.weights)", sum_, days=7)),
         (user[e["weights"][-1]].max("7d"), window("@.weights[-1]", "max(v)", days=7)),
         (

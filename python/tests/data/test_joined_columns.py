@@ -115,6 +115,22 @@ def test_an_event_keeps_its_value_after_a_late_change_until_its_key_changes(scop
     assert counts(events, department) == [0, 0, 1, 2, 1, 4, 1, 2]
 
 
+def test_an_erasure_says_how_to_remove_values_that_were_joined_under_another_name(scoped):
+    people = scoped.table("people", [{"user": it, "name": it.upper()} for it in ("ann", "bo")], key="user")
+    rows = [sale(number, "tea") | {"payee": payee} for number, payee in enumerate(["bo", "ann", "bo"])]
+    events = scoped.events("sales", rows, id="id", time="ts")
+    previous = events.by("item")[events.join(people, on={"user": "payee"})["name"]].lag(1).alias("it")
+    assert events.training_set([previous], label="y")["it"].to_pylist() == [None, "BO", "ANN"]
+
+    report = scoped.erase({"user": "ann"})
+
+    values = "the values of view `people` that windows have joined to events of `sales`"
+    assert f"{values}: erase those events by `payee`" in report.left
+    scoped.apply(covey.Entity("payee", {"payee": "string"}))
+    scoped.erase({"payee": "ann"})
+    assert events.training_set([previous], label="y")["it"].to_pylist() == [None, "BO"]
+
+
 def test_a_table_cannot_lose_a_column_that_is_joined(scoped):
     products = scoped.table("products", [product("tea", "food", 0)], key="item", time="since")
     events = scoped.events("sales", [sale(it, "tea") for it in range(4)], id="id", time="ts")

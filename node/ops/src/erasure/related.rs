@@ -22,6 +22,7 @@ use super::{Report, Run};
 pub(super) async fn report(run: &Run<'_>, report: &mut Report) -> Result<(), Failure> {
     report_entities(run, report);
     report_views(run, report);
+    report_joined_values(run, report);
     for pipeline in pipelines(run).await?.values() {
         report_predictions(run, pipeline, report);
     }
@@ -121,6 +122,33 @@ fn report_views(run: &Run<'_>, report: &mut Report) {
                     )
                 });
         }
+    }
+}
+
+/// Reports the entities' values that windows have joined to events by columns with other names than the join keys.
+fn report_joined_values(run: &Run<'_>, report: &mut Report) {
+    let mut found = BTreeSet::new();
+    for reader in run.catalog.views.values() {
+        let Some(stream) = &reader.definition.stream else {
+            continue;
+        };
+        for join in &reader.stored().joined {
+            let table = run.catalog.views.get(&join.view);
+            let is_erased = table.is_some_and(|it| run.target.owns(it));
+            if is_erased && join.keys.iter().any(|(key, column)| key != column) {
+                let columns: Vec<&String> = join.keys.values().collect();
+                found.insert((stream, &join.view, columns));
+            }
+        }
+    }
+    for (stream, table, columns) in found {
+        let table = run.mention(ObjectKind::View, table);
+        report.left.add(run, (ObjectKind::View, stream), |stream| {
+            format!(
+                "the values of view `{table}` that windows have joined to events of `{stream}`: erase those events by {}",
+                quoted(&columns)
+            )
+        });
     }
 }
 

@@ -493,12 +493,18 @@ target_time = Variable("target_time", "timestamp", "covey.target_time", "target_
 target_date = Variable("target_date", "int64", "covey.target_date", "target_date")
 
 
-def when(condition: Expression, then: Operand, otherwise: Operand) -> Expression:
-    """`then` where the condition is true, and `otherwise` where it is false or null."""
-    operands = (require("when", condition, ("bool",)), expression(then), expression(otherwise))
-    name = shortened("when_{}_then_{}_else_{}".format(*map(_part, operands)))
-    kind, sql = _common_type("when", *operands[1:]), "(case when {} then {} else {} end)"
-    return Operation(name, kind, f"covey.when{operands}", "when", sql, operands=operands)
+def when(condition: Expression, then: Operand, otherwise: Operand | None) -> Expression:
+    """`then` where the condition is true, and `otherwise` where it is false or null. `None` gives a null."""
+    operands = (require("when", condition, ("bool",)), expression(then))
+    if otherwise is None:
+        name = shortened("when_{}_then_{}".format(*map(_part, operands)))
+        code = "covey.when({}, {}, None)".format(*operands)
+        kind = _common_type("when", operands[1], operands[1])
+        return Operation(name, kind, code, "when", "(case when {} then {} end)", operands=operands)
+    branches = (*operands, expression(otherwise))
+    name = shortened("when_{}_then_{}_else_{}".format(*map(_part, branches)))
+    kind, sql = _common_type("when", *branches[1:]), "(case when {} then {} else {} end)"
+    return Operation(name, kind, f"covey.when{branches}", "when", sql, operands=branches)
 
 
 def expression(value: object) -> Expression:

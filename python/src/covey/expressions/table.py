@@ -151,6 +151,7 @@ class Table(Source):
         ):
             warn(
                 f"{self._backdated} rows of `{self.name}` hold for the past, but windows over its columns "
-                f"keep the values that they have joined to the stored events of `{streams[0]}`; if those "
-                "events are affected, join them again by giving the column a new `alias`"
+                f"keep the values that they have joined to the stored events of `{streams[0]}`, and a "
+                "window by a changed value does not count them; if those events are affected, join them "
+                "again by giving the column a new `alias`"
             )

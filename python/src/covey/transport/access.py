@@ -101,16 +101,16 @@ def access(
     )
 
 
-def local_access(endpoint: str, timeout: float | str | None) -> Access:
+def local_access(endpoint: str, timeout: float | str | None, token: str | None = None) -> Access:
     """Returns the settings for a local node, ignoring environment settings for other clusters."""
     saved = _find_context([endpoint], None)
     seconds = 30.0 if timeout is None else duration_seconds("timeout", timeout)
     return Access(
         (normalize_endpoint(endpoint, is_secure=False),),
-        token=saved.get("token"),
+        token=token or saved.get("token"),
         user=_os_user(),
         timeout=seconds,
-        session=_session(saved, [endpoint]),
+        session=None if token else _session(saved, [endpoint]),
     )
 
 
