@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from ..definitions.vector_index import Similarity
 from ..values.durations import Duration
@@ -64,7 +64,8 @@ class JoinedTable(Guided):
     # If the key is a list, the number of its elements that are looked up.
     elements: int = 0
 
-    def __getitem__(self, column: object) -> Lookup | Elements:
+    # A list as the key gives `Elements`. With `Any`, type checkers accept a `Lookup` without narrowing.
+    def __getitem__(self, column: object) -> Lookup | Any:
         name = find_column(self.table.name, column, [it for it in self.table.columns if it not in self.keys])
         title, kind = shortened(f"{self.prefix}_{name}"), self.table.columns[name]
         code, keys = f"{self}[{name!r}]", tuple(self.keys.values())
