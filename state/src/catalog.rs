@@ -11,6 +11,7 @@ pub mod computed;
 pub mod event_roles;
 pub mod evolution;
 pub mod joined;
+pub mod joined_values;
 pub mod load;
 pub mod revision;
 pub mod rule_features;

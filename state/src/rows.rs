@@ -15,7 +15,6 @@ pub mod dropped;
 pub mod event;
 pub mod event_rules;
 pub mod history;
-pub mod joined_values;
 pub mod last_copies;
 pub mod marks;
 mod partial_push;

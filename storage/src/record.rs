@@ -165,13 +165,13 @@ pub(crate) fn decode(key: &[u8], value: &[u8]) -> Result<Record, RecordDecodeErr
 
 #[cfg(test)]
 mod tests {
+    use covey_state::catalog::joined_values::JoinedValue;
     use covey_state::catalog::stream::Field;
     use covey_state::partial::{Partial, Writer};
     use covey_state::producer::ProducerId;
     use covey_state::row::RowVersion;
     use covey_state::rows::event::Event;
     use covey_state::rows::event_rules::SourceRow;
-    use covey_state::rows::joined_values::JoinedValue;
     use covey_state::rows::tile::{Distinct, Frequent};
     use covey_state::value::list::{Element, List};
     use covey_state::value::vector::Vector;

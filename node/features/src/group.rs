@@ -27,11 +27,11 @@ mod vectors;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::catalog::load::RetiredState;
 use covey_state::entity::EntityKey;
 use covey_state::row::RowVersion;
 use covey_state::rows::history;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::rows::last_copies::{EventCopy, LostEvent};
 use covey_state::{Fault, GroupId, Row, StateReader, ViewId};
 use covey_streams::erased::search::{ErasedPage, ErasedSearch};

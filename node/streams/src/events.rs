@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::computed::StreamRow;
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::entity::EntityKey;
 use covey_state::machine::clock::GroupClock;
 use covey_state::partial::ColumnSet;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::event::{Event, EventVersion};
 use covey_state::rows::history;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::rows::last_copies::{EventCopy, LostEvent, read_copy};
 use covey_state::value::Value;
 use covey_state::{Fault, GroupId, Key, StateReader, Timestamp, ViewId};

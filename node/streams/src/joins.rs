@@ -1,17 +1,17 @@
 //! Looks up the joined columns of events, and has their stream keep the values before any view gets them; see
-//! [`covey_state::rows::joined_values`].
+//! [`covey_state::catalog::joined_values`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::computed::{Origin, storable};
 use covey_state::catalog::joined::JoinedColumn;
+use covey_state::catalog::joined_values::{JoinTarget, JoinedValue, JoinedValues};
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::validation::ROWS_MAX;
 use covey_state::rows::derivation::StreamCommand;
-use covey_state::rows::joined_values::{JoinTarget, JoinedValue, JoinedValues};
 use covey_state::{Command, DataType, GroupId, Timestamp, Value};
 use futures::stream::{self, StreamExt as _, TryStreamExt as _};
 

@@ -11,12 +11,12 @@ use std::slice;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::joined_values::{JoinTarget, JoinedValues};
 use crate::catalog::stream::Field;
 use crate::catalog::transformation::{Formula, Transformation};
 use crate::catalog::window::SQUARED_MAGNITUDE_MAX;
 use crate::catalog::{FeatureView, InstalledView};
 use crate::id::Timestamp;
-use crate::rows::joined_values::{JoinTarget, JoinedValues};
 use crate::value::Value;
 
 /// Where a derived view gets a column or join key from, in a row of its stream.

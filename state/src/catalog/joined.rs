@@ -1,7 +1,7 @@
 //! Columns and join keys that a derived view looks up in another view, as of each event's time. Since cluster version 5.
 //!
 //! For example, a view of a stream of orders has the join key `department`, which it takes from the row of `products` for the order's
-//! `item`. The node that first derives an order looks the value up, and the stream [keeps it](crate::rows::joined_values).
+//! `item`. The node that first derives an order looks the value up, and the stream [keeps it](crate::catalog::joined_values).
 
 use std::collections::BTreeMap;
 

@@ -14,10 +14,10 @@ use minicbor::{Decode, Encode};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::computed::StreamRow;
+use crate::catalog::joined_values::JoinedValues;
 use crate::entity::EntityKey;
 use crate::id::{Timestamp, ViewId};
 use crate::rows::columnar_push::PackedRows;
-use crate::rows::joined_values::JoinedValues;
 use crate::rows::last_copies::Copies;
 use crate::value::Value;
 

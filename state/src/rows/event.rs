@@ -8,17 +8,18 @@ pub mod uploads;
 
 use serde::{Deserialize, Serialize};
 
+use crate::catalog::joined_values::{FIELD_VALUES_MAX, JoinedValues};
 use crate::id::Timestamp;
 use crate::row::RowVersion;
 use crate::rows::derivation::LogTime;
 use crate::rows::event_rules::SourceRow;
-use crate::rows::joined_values::JoinedValues;
 use crate::rows::last_copies::RecoveryNotes;
 use crate::rows::read::RowVisibility;
 use crate::rows::tie_rank::entry_index;
 
 /// Maximum retained versions per event; older ones are dropped.
 pub const VERSIONS_MAX: usize = 100;
+const _: () = assert!(FIELD_VALUES_MAX >= 2 * VERSIONS_MAX);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EventVersion {

@@ -11,13 +11,13 @@ use covey_features::stream::kept_values;
 use covey_runtime::error::Failure;
 use covey_state::access::project::project_of;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::entity::EntityKey;
 use covey_state::governance::erasure::PredictionLogPosition;
 use covey_state::jobs::dataset::Spine;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::registry::VersionSpec;
 use covey_state::rows::derivation::EventRow;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::serving::receipt::key_digest;
 use covey_state::{GroupId, Timestamp};
 

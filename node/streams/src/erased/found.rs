@@ -7,12 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use covey_state::Timestamp;
 use covey_state::catalog::InstalledView;
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::catalog::stream::Field;
 use covey_state::entity::EntityKey;
 use covey_state::row::{Row, RowVersion};
 use covey_state::rows::derivation::EventRow;
 use covey_state::rows::event::{Event, EventVersion};
-use covey_state::rows::joined_values::JoinedValues;
 
 use crate::{Error, Projection, StreamEvent};
 

@@ -5,10 +5,10 @@ use std::mem::discriminant;
 use std::ops::ControlFlow;
 
 use covey_state::catalog::computed::{Origin, StreamRow};
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::entity::EntityKey;
 use covey_state::monitoring::prediction_log::ServedRows;
 use covey_state::rows::event::Event;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::serving::outputs::parse_logged_name;
 use covey_state::{Fault, Key, Record, Row, StateReader, Value};
 use serde::{Deserialize, Serialize};

@@ -13,8 +13,8 @@ use covey_runtime::error::Failure;
 use covey_state::access::ObjectKind;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::computed::StreamRow;
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::entity::EntityKey;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::{Timestamp, Value};
 
 use super::erase_until;

@@ -1,7 +1,8 @@
-//! Keeps and erases the lookups of a stream's events; see [`covey_state::rows::joined_values`].
+//! Keeps and erases the lookups of a stream's events; see [`covey_state::catalog::joined_values`].
 
 use std::cmp::Reverse;
 
+use covey_state::catalog::joined_values::JoinedValues;
 use covey_state::entity::EntityKey;
 use covey_state::id::{Timestamp, ViewId};
 use covey_state::key::Key;
@@ -11,7 +12,6 @@ use covey_state::machine::validation::{ROWS_MAX, check_limit, ensure};
 use covey_state::row::Row;
 use covey_state::rows::event::Event;
 use covey_state::rows::history;
-use covey_state::rows::joined_values::JoinedValues;
 use covey_state::value::Value;
 
 use super::{check_owned, is_open};

@@ -3,6 +3,7 @@
 use covey_state::catalog::calendar::Calendar;
 use covey_state::catalog::event_roles::{EventDefinition, KnownAt};
 use covey_state::catalog::joined::JoinedColumn;
+use covey_state::catalog::joined_values::{JoinedValue, JoinedValues};
 use covey_state::catalog::load::LoadCommand;
 use covey_state::catalog::stream::Field;
 use covey_state::catalog::transformation::Expression;
@@ -17,7 +18,6 @@ use covey_state::registry::typed::TypedSignature;
 use covey_state::rows::derivation::OutboxEntry;
 use covey_state::rows::derivation::StreamCommand;
 use covey_state::rows::event_rules::Writer;
-use covey_state::rows::joined_values::{JoinedValue, JoinedValues};
 use covey_state::rows::last_copies::Content;
 use covey_state::serving::deployment::Deployment;
 use covey_state::topology::recovery::RecoveryCommand;

@@ -9,11 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::stream::Field;
 use crate::id::{Timestamp, ViewId};
-use crate::rows::event::VERSIONS_MAX;
 use crate::value::Value;
 
 /// The most values of one field. Those of dropped versions remain for a while, so that the views can delete their copies.
-const FIELD_VALUES_MAX: usize = 2 * VERSIONS_MAX;
+pub(crate) const FIELD_VALUES_MAX: usize = 200;
 
 /// A derived view, and its join key or stored column that is joined.
 pub type JoinTarget = (ViewId, Field);
