@@ -40,6 +40,7 @@ OPERATIONS = [
     "docs/operations/scaling.md#remove-a-node",
     "docs/operations/scaling.md#replication-factor",
     "docs/operations/scaling.md#manual-placement",
+    "docs/operations/sizing.md#group-size",
     "docs/operations/upgrades.md",
 ]
 SKIPPED = {
@@ -205,6 +206,7 @@ def test_operations_from_three_nodes_to_three_regions_and_back_to_one_node(shell
     join(3, "eu", "c")
     page.run("status", "verify", "verify --group", "upgrade status", "upgrade finalize")
     page.run("upgrade uploads", "upgrade uploads --release")
+    page.run("namespace auto-split")
     page.run("node drain", "node wait", "node undrain", "status")
     page.run("openssl", "backup create", "backup verify")
 
