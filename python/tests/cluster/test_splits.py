@@ -130,7 +130,7 @@ def test_documented_commands_run_and_invalid_ones_are_rejected(shell: Shell) -> 
     populate(shell, 1)
     for command in commands(PAGE):
         output = shell.run(command)
-        assert ("34359738368" in output) == ("--size-mib" in command)
+        assert ("17179869184" in output) == ("--size-mib" in command)
     for command, reason in {
         "group split g0": "not a data group",
         "group split g99": "g99",
