@@ -40,6 +40,7 @@ mod project_scope;
 mod read_only;
 pub(crate) mod rebalance;
 pub(crate) mod reclaim;
+pub(crate) mod replay;
 pub(crate) mod replication;
 pub(crate) mod rollout;
 pub(crate) mod run;
@@ -213,6 +214,8 @@ pub enum ClientCommand {
         after_help = "Examples:\n  covey predictions export flight-delay --file served.parquet"
     )]
     Predictions(predictions::Predictions),
+    /// Show what a change, or today's data, would have decided for logged predictions
+    Replay(replay::Replay),
     /// Submit ground-truth labels for logged predictions
     #[command(
         subcommand,
@@ -248,9 +251,10 @@ pub enum ClientCommand {
     Apply(apply::Apply),
     /// Show what applying YAML files would change, and what depends on it
     #[command(
-        after_help = "Examples:\n  covey plan -f definitions\n  covey plan -f definitions --atomic --output json"
+        after_help = "Examples:\n  covey plan -f definitions\n  covey plan -f definitions --atomic --output json\n  \
+            covey plan -f definitions --replay 30d"
     )]
-    Plan(apply::Definitions),
+    Plan(apply::Plan),
     /// Print the JSON Schema of the YAML definitions, for editors
     #[command(after_help = "Examples:\n  covey schema > covey.schema.json")]
     Schema,
@@ -354,9 +358,10 @@ impl ClientCommand {
                 Self::Drift(command) => command.run(access).await,
                 Self::Alert(command) => command.run(access).await,
                 Self::Predictions(command) => command.run(access).await,
+                Self::Replay(command) => command.run(access).await,
                 Self::Pipeline(command) => command.run(access).await,
                 Self::Apply(command) => command.run(access).await,
-                Self::Plan(definitions) => definitions.plan(access).await,
+                Self::Plan(command) => command.run(access).await,
                 Self::Schema => {
                     covey_cli_core::output::print_json(&covey_definitions::json_schema());
                     Ok(())

@@ -8,3 +8,4 @@ pub mod custom_job;
 pub mod dataset;
 pub mod job;
 pub mod pipeline;
+pub mod replay;

@@ -12,6 +12,7 @@ use covey_client::Client;
 use covey_definitions::{Defined as _, Object, failure_status, is_unsupported};
 use covey_proto::metadata::ALL_PROJECTS;
 use covey_proto::v1;
+use covey_state::TimeSpan;
 use tokio::time::Instant;
 
 use crate::access::Access;
@@ -37,9 +38,19 @@ pub struct Apply {
     dry_run: bool,
 }
 
+/// Options of `covey plan`.
+#[derive(Debug, clap::Args)]
+pub struct Plan {
+    #[command(flatten)]
+    definitions: Definitions,
+    /// Also replay the logged decisions of this much event time with each deployment that would be updated
+    #[arg(long, value_name = "LENGTH")]
+    replay: Option<TimeSpan>,
+}
+
 /// The options that `covey apply` and `covey plan` share.
 #[derive(Debug, clap::Args)]
-pub struct Definitions {
+struct Definitions {
     /// YAML file, or directory of YAML files
     #[arg(short, long, value_name = "FILE_OR_DIR", required = true)]
     file: Vec<PathBuf>,
@@ -81,19 +92,21 @@ impl Apply {
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         if self.dry_run {
             // Scripts parse the standard output of a dry run, so it holds only the table.
-            plan::run(&self.definitions, access, print_notice).await
+            plan::run(&self.definitions, access, print_notice, None).await
         } else {
             self.definitions.apply(access).await
         }
     }
 }
 
-impl Definitions {
+impl Plan {
     /// Prints what applying the definitions would do.
-    pub(crate) async fn plan(self, access: &Access) -> Result<(), CliError> {
-        plan::run(&self, access, print_line).await
+    pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
+        plan::run(&self.definitions, access, print_line, self.replay).await
     }
+}
 
+impl Definitions {
     /// The request for the files. They are validated here, so that errors are found without a cluster.
     fn load(&self, access: &Access) -> Result<v1::ApplyRequest, CliError> {
         let project = access.selected_project().unwrap_or_default();

@@ -124,6 +124,9 @@ pub struct Deploy {
     /// Approve this change of a deployment that follows a protected alias, for another user to make
     #[arg(long)]
     approve: bool,
+    /// Link the approval to this job, which has replayed the change
+    #[arg(long, value_name = "JOB", requires = "approve")]
+    replay: Option<String>,
     #[command(flatten)]
     ensemble: EnsembleOptions,
 }
@@ -139,6 +142,9 @@ enum DeployCommand {
         /// Apply nothing, but approve the definition of this protected deployment for another user to apply
         #[arg(long, value_name = "DEPLOYMENT")]
         approve: Option<String>,
+        /// Link the approval to this job, which has replayed the change
+        #[arg(long, value_name = "JOB", requires = "approve")]
+        replay: Option<String>,
     },
     /// List deployments
     #[command(after_help = "Examples:\n  covey deploy list")]
@@ -171,15 +177,18 @@ impl Deploy {
 
     pub(crate) async fn run(self, access: &Access) -> Result<(), CliError> {
         match self.subcommand {
-            Some(DeployCommand::Apply { file, approve: None }) => {
+            Some(DeployCommand::Apply {
+                file, approve: None, ..
+            }) => {
                 return Apply::for_path(file).run(access).await;
             }
             Some(DeployCommand::Apply {
                 file,
                 approve: Some(name),
+                replay,
             }) => {
                 let spec = approval::declared_in(&file, &name)?;
-                approval::approve_spec(&access.connect().await?, spec).await?;
+                approval::approve_spec(&access.connect().await?, spec, replay).await?;
             }
             Some(DeployCommand::List) => {
                 let client = access.connect().await?;
@@ -194,7 +203,7 @@ impl Deploy {
                     remove: true,
                     ..Default::default()
                 };
-                approval::approve(&access.connect().await?, name, change).await?;
+                approval::approve(&access.connect().await?, name, change, None).await?;
             }
             Some(DeployCommand::Remove { name, approve: false }) => {
                 let client = access.connect().await?;
@@ -242,7 +251,7 @@ impl Deploy {
             &inherited::removed(&existing, &spec),
         );
         if self.approve {
-            approval::approve_spec(&client, spec).await
+            approval::approve_spec(&client, spec, self.replay.clone()).await
         } else {
             apply(&client, spec, alternative, self.wait, access.output).await
         }

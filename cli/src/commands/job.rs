@@ -159,6 +159,7 @@ async fn confirm_takeover(client: &Client, job: &v1::Job) {
 pub(crate) fn check_succeeded(job: &v1::Job) -> Result<(), CliError> {
     let (detail, action) = match &job.spec {
         _ if job.build.is_some() => ("no usable version was created", "build it"),
+        _ if job.replay => ("nothing has changed", "replay"),
         Some(spec) if spec.run.is_some() => ("see `covey job logs`", "run it"),
         Some(spec) if spec.batch.is_some() => ("nothing was written", "predict"),
         Some(_) | None => ("no version was created", "train"),
@@ -177,7 +178,7 @@ pub(crate) fn check_succeeded(job: &v1::Job) -> Result<(), CliError> {
                 "the files of job `{}` were erased with an entity that they held",
                 job.id
             ),
-            "predict again under another id",
+            if job.replay { "replay again" } else { "predict again under another id" },
         )),
         _ => Ok(()),
     }
@@ -299,6 +300,10 @@ fn listing(jobs: &[v1::Job]) -> Listing {
         let spec = job.spec.clone().unwrap_or_default();
         let (task, rows) = match &job.build {
             Some(build) => (format!("build {}", build.service), spec.dataset.clone()),
+            None if job.replay => (
+                format!("replay {}", spec.batch.clone().unwrap_or_default().deployment),
+                String::new(),
+            ),
             None => (describe_task(&spec), source(&spec)),
         };
         let fields: [Json; 9] = [
@@ -344,23 +349,25 @@ fn source(spec: &v1::JobSpec) -> String {
 
 /// The attributes of a batch prediction.
 fn batch_card(job: &v1::Job, spec: &v1::JobSpec, batch: &v1::BatchPrediction) -> Card {
-    let rejected = job.metrics.get("without_prediction");
     let progress = job.progress.as_ref().map(stage_text);
-    Card::default()
+    let card = Card::default()
         .with("job", job.id.clone())
         .with("state", state_text(job))
         .with("progress", progress.unwrap_or_default())
         .with("reason", job.reason.clone())
         .with("deployment", batch.deployment.clone())
         .with("model", spec.model.clone())
-        .with("version", version(batch.version))
-        .with("from", source(spec))
-        .with("rows", batch.rows)
-        .with(
-            "without prediction",
-            rejected.map_or(Json::Null, |rejected| count(*rejected)),
-        )
-        .with("bytes", job.output.iter().map(|part| part.bytes).sum::<u64>())
+        .with("version", version(batch.version));
+    let metric = |name: &str| job.metrics.get(name).map_or(Json::Null, |it| count(*it));
+    let card = if job.replay {
+        card.with("replayed decisions", metric("decisions"))
+            .with("changed", metric("changed"))
+    } else {
+        card.with("from", source(spec))
+            .with("rows", batch.rows)
+            .with("without prediction", metric("without_prediction"))
+    };
+    card.with("bytes", job.output.iter().map(|part| part.bytes).sum::<u64>())
         .with("coordinator", job.coordinator.clone())
         .with("epoch", job.epoch)
         .with("submitted", timestamp_json(job.submitted_at_micros))

@@ -153,7 +153,10 @@ async fn wait_until_finished(
                 .find(|each| each.number == run.number);
             Ok(match current {
                 Some(current)
-                    if matches!(current.stage.as_str(), "promoted" | "kept" | "written" | "failed") =>
+                    if matches!(
+                        current.stage.as_str(),
+                        "promoted" | "kept" | "written" | "replayed" | "failed"
+                    ) =>
                 {
                     PollOutcome::Reached(current)
                 }
@@ -212,12 +215,13 @@ fn pipelines(reply: &v1::ListPipelinesReply, output: Output) -> Listing {
     listing
 }
 
-/// The deployment that a pipeline predicts with or retrains for.
+/// The deployment that a pipeline predicts with, replays or retrains for.
 fn deployment(pipeline: &v1::Pipeline) -> Option<String> {
-    match &pipeline.predict {
-        Some(predict) => Some(predict.deployment.clone()),
-        None if pipeline.deployment.is_empty() => None,
-        None => Some(pipeline.deployment.clone()),
+    match (&pipeline.predict, &pipeline.replay) {
+        (Some(predict), _) => Some(predict.deployment.clone()),
+        (None, Some(replay)) => Some(replay.deployment.clone()),
+        (None, None) if pipeline.deployment.is_empty() => None,
+        (None, None) => Some(pipeline.deployment.clone()),
     }
 }
 
@@ -275,7 +279,7 @@ fn card(run: &v1::PipelineRun, output: Output) -> Card {
         .with("reason", reason(run))
         .with("started", timestamp_json(run.started_at_micros))
         .with("updated", timestamp_json(run.updated_at_micros));
-    if run.stage == "written" {
+    if matches!(run.stage.as_str(), "written" | "replayed") {
         return card
             .with("job", run.job.clone())
             .with("rows", run.rows)

@@ -39,6 +39,7 @@ impl ClientCommand {
             | Self::Predict(_)
             | Self::Recommend(_)
             | Self::Predictions(_)
+            | Self::Replay(_)
             | Self::Label(_)
             | Self::Drift(_)
             | Self::Alert(_)

@@ -56,6 +56,7 @@ impl ClientCommand {
             | Self::Train(_)
             | Self::Rollback(_)
             | Self::Predictions(_)
+            | Self::Replay(_)
             | Self::Label(_)
             | Self::Apply(_)
             | Self::Plan(_)

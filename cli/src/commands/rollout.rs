@@ -54,6 +54,9 @@ pub struct RolloutDecisionArgs {
     /// Approve this decision for a deployment that follows a protected alias, for another user to make
     #[arg(long)]
     approve: bool,
+    /// Link the approval to this job, which has replayed the change
+    #[arg(long, value_name = "JOB", requires = "approve")]
+    replay: Option<String>,
 }
 
 impl Rollout {
@@ -73,7 +76,7 @@ impl Rollout {
                 order: action.into(),
                 ..Default::default()
             };
-            return approval::approve(&client, steer.deployment, change).await;
+            return approval::approve(&client, steer.deployment, change, steer.replay).await;
         }
         let request = v1::SteerRolloutRequest {
             name: steer.deployment.clone(),
@@ -150,13 +153,14 @@ impl Rollback {
             deployment,
             reason,
             approve,
+            replay,
         } = self.decision;
         if approve {
             let change = v1::DeploymentChange {
                 roll_back_to: Some(self.to.unwrap_or(0)),
                 ..Default::default()
             };
-            return approval::approve(&access.connect().await?, deployment, change).await;
+            return approval::approve(&access.connect().await?, deployment, change, replay).await;
         }
         let request = v1::RollBackRequest {
             name: deployment.clone(),

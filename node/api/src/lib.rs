@@ -25,6 +25,7 @@ mod quality;
 mod recommend;
 mod references;
 pub mod registry;
+mod replay;
 pub mod routes;
 mod schemas;
 pub mod serving;

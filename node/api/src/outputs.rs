@@ -35,7 +35,7 @@ pub(crate) async fn open(
         )
     } else {
         let job = covey_training::job(ctx, caller, &request.job).await?;
-        let (Some(batch), [artifact]) = (&job.spec.batch, job.output.as_slice()) else {
+        let (Some(_), [artifact]) = (&job.spec.batch, job.output.as_slice()) else {
             let reason = if job.output.len() > 1 {
                 format!("the result of `{}` predates exports; download it instead", job.id)
             } else {
@@ -43,7 +43,7 @@ pub(crate) async fn open(
             };
             return Err(Failure::invalid("job", reason));
         };
-        let parts = job.files.parts_of(artifact, batch.rows);
+        let parts = job.files.parts_of(artifact, job.result_rows());
         (
             OutputId::Job(job.id.clone()),
             job.submitted_at,

@@ -12,7 +12,8 @@ use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_serving::{PredictQuery, ReplicaTable};
-use covey_state::access::{ObjectKind, WorkKind};
+use covey_state::access::{Action, Object, ObjectKind, WorkKind};
+use covey_state::serving::approval::DeploymentChange;
 use covey_state::serving::deployment::Deployment;
 use covey_state::serving::rollout::ManualAction;
 use tokio::sync::OnceCell;
@@ -152,7 +153,22 @@ impl Serving for ServingApi {
         request: Request<v1::ApproveDeploymentRequest>,
     ) -> Result<Response<v1::ApproveDeploymentReply>, Status> {
         let caller = Caller::of(&request);
-        covey_serving::approve(&self.context, &caller, request.into_inner()).await?;
+        let visibility = Guard::visibility(request.extensions())?;
+        let request = request.into_inner();
+        if !request.replay.is_empty() {
+            visibility.require(Action::Describe, Object::named(ObjectKind::Job, &request.replay))?;
+            let change = DeploymentChange::try_from(request.change.clone().unwrap_or_default())
+                .map_err(Failure::from)?;
+            covey_batch::replay::check_evidence(
+                &self.context,
+                &caller,
+                &request.replay,
+                &request.name,
+                &change,
+            )
+            .await?;
+        }
+        covey_serving::approve(&self.context, &caller, request).await?;
         Ok(Response::new(v1::ApproveDeploymentReply {}))
     }
 

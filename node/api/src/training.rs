@@ -176,7 +176,15 @@ impl Training for TrainingApi {
         let guard = request.extensions().get::<Arc<Guard>>().cloned();
         let files = Guard::files(request.extensions())?;
         let errors = ErrorFilter::of(request.extensions());
-        let id = job_id(&request)?;
+        let owner = request
+            .get_ref()
+            .spec
+            .as_ref()
+            .map_or("", |spec| match &spec.batch {
+                Some(batch) => batch.deployment.as_str(),
+                None => spec.model.as_str(),
+            });
+        let id = job_id(&request, &request.get_ref().id, owner)?;
         let spec = request.into_inner().spec.unwrap_or_default();
         let to_view = spec.batch.as_ref().map(|batch| batch.to_view.clone());
         let to_view = to_view.filter(|view| !view.is_empty());
@@ -212,6 +220,34 @@ impl Training for TrainingApi {
         // A repeated submission returns the existing job with its results.
         let visible = self.masked_job(&caller, job, &pii_policy, &errors).await?;
         Ok(Response::new(v1::Job { warnings, ..visible }))
+    }
+
+    async fn submit_replay(
+        &self,
+        request: Request<v1::SubmitReplayRequest>,
+    ) -> Result<Response<v1::Job>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let errors = ErrorFilter::of(request.extensions());
+        let id = job_id(&request, &request.get_ref().id, &request.get_ref().deployment)?;
+        let access = (&visibility, &pii_policy);
+        let job = crate::replay::submit(&self.context, &caller, access, &id, request.into_inner()).await?;
+        Ok(Response::new(
+            self.masked_job(&caller, job, &pii_policy, &errors).await?,
+        ))
+    }
+
+    async fn get_replay(
+        &self,
+        request: Request<v1::GetReplayRequest>,
+    ) -> Result<Response<v1::GetReplayReply>, Status> {
+        let visibility = Guard::visibility(request.extensions())?;
+        let caller = Caller::of(&request);
+        let pii_policy = Guard::pii_policy(request.extensions());
+        let access = (&visibility, &pii_policy);
+        let reply = crate::replay::read(&self.context, &caller, access, request.into_inner()).await?;
+        Ok(Response::new(reply))
     }
 
     async fn get_job(&self, request: Request<v1::GetJobRequest>) -> Result<Response<v1::Job>, Status> {
@@ -369,18 +405,13 @@ pub(crate) async fn check_pipeline_weights(
 }
 
 /// The ID of a submitted job. If the request has none, it is derived from the request ID, so that a retry finds the same job. For a
-/// role that is limited to some names, it then starts with the name of the job's model or deployment.
-fn job_id(request: &Request<v1::SubmitJobRequest>) -> Result<String, Failure> {
-    let v1::SubmitJobRequest { id, spec } = request.get_ref();
+/// role that is limited to some names, it then starts with `owner`, the name of the job's model or deployment.
+fn job_id<T>(request: &Request<T>, id: &str, owner: &str) -> Result<String, Failure> {
     if !id.is_empty() {
-        return Ok(id.clone());
+        return Ok(id.to_owned());
     }
     let visibility = Guard::visibility(request.extensions())?;
     let generated = format!("job-{:032x}", Caller::of(request).request_id);
-    let owner = spec.as_ref().map_or("", |spec| match &spec.batch {
-        Some(batch) => batch.deployment.as_str(),
-        None => spec.model.as_str(),
-    });
     let candidates = match owner {
         "" => vec![qualify(visibility.scope().project(), &generated)],
         owner => vec![

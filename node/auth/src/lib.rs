@@ -33,7 +33,7 @@ pub use authorizer::{Authorizer, ConnectionInfo, Requester};
 pub use files::FileAccess;
 pub use login::{end_login, finish_login, list_issuers, refresh_login, start_login};
 pub use owner_charge::OwnerCharge;
-pub use pii_lineage::HiddenInModel;
+pub use pii_lineage::{HiddenInModel, HiddenInReplay};
 pub use pii_policy::PiiPolicy;
 pub use rate_limit::{ByteMeter, FreeSlots, RateLimiter, RatePermit};
 pub use rules::{

@@ -14,6 +14,7 @@ use covey_state::governance::lineage::{Owner, Provenance};
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
 use covey_state::jobs::job::{BatchPrediction, Job, JobSpec};
 use covey_state::jobs::pipeline::PredictInput;
+use covey_state::jobs::replay::ID_COLUMN;
 use covey_state::registry::{ModelVersion, VersionId, component};
 use futures::future::BoxFuture;
 
@@ -28,6 +29,26 @@ pub struct HiddenInModel {
     pub label: Option<String>,
     /// What the other columns in its reports are traced by.
     pub provenance: Provenance,
+}
+
+/// The parts of a replay that the caller may not read.
+#[derive(Debug, Default)]
+pub struct HiddenInReplay {
+    /// The features that its decisions or costs derive from, and its label. Any of them hides the whole result.
+    pub inputs: Vec<String>,
+    /// The keys and features that it only shows, and its ID column.
+    pub shown: Vec<String>,
+}
+
+impl HiddenInReplay {
+    /// Denies a replay with a hidden input.
+    pub fn check(&self) -> Result<(), Failure> {
+        let Some(input) = self.inputs.first() else {
+            return Ok(());
+        };
+        let reason = format!("the replay reads `{input}`, which has personal data that you may not see");
+        Err(Failure::Denied { reason })
+    }
 }
 
 impl HiddenInModel {
@@ -219,6 +240,31 @@ impl PiiPolicy {
         Ok(self.hidden_label(&provenance).is_some())
     }
 
+    /// The hidden parts of a replay; none for another job.
+    pub async fn hidden_in_replay(
+        &self,
+        context: &Context,
+        caller: &Caller,
+        job: &JobSpec,
+    ) -> Result<HiddenInReplay, Failure> {
+        let (Some(batch), Some(replay), true) = (&job.batch, job.replay(), self.can_hide()) else {
+            return Ok(HiddenInReplay::default());
+        };
+        let provenance = lineage::of_replay(context, caller, job).await?;
+        let catalog = context.control.current().with_proposal(replay);
+        let owner = Owner::Stored(&provenance);
+        let is_hidden = |name: &&String| self.hides_any(&catalog.lineage().pii_sources(owner, name));
+        let mut hidden = HiddenInReplay {
+            inputs: batch.sources.iter().filter(is_hidden).cloned().collect(),
+            shown: replay.shown.iter().filter(is_hidden).cloned().collect(),
+        };
+        hidden.inputs.extend(self.hidden_label(&provenance));
+        if self.hides_event_ids(&provenance) {
+            hidden.shown.push(ID_COLUMN.to_owned());
+        }
+        Ok(hidden)
+    }
+
     /// The hidden features that the files of a batch prediction hold, or that its outputs derive from. Those of a training set that
     /// it has scored are not included.
     pub async fn hidden_in_batch(
@@ -228,6 +274,10 @@ impl PiiPolicy {
         job: &Job,
         batch: &BatchPrediction,
     ) -> Result<Vec<String>, Failure> {
+        if batch.replay.is_some() {
+            let hidden = self.hidden_in_replay(context, caller, &job.spec).await?;
+            return Ok([hidden.inputs, hidden.shown].concat());
+        }
         let is_upload = batch.input.is_none() && job.spec.dataset.is_empty();
         let has_foreign_requests = is_upload && job.submitted_by.as_str() != &*caller.by;
         if !self.can_hide() || (batch.sources.is_empty() && !has_foreign_requests) {
@@ -245,7 +295,7 @@ impl PiiPolicy {
                 .strip_prefix(view.as_str())
                 .and_then(|rest| rest.strip_prefix("__"))
                 .is_some_and(|column| self.hides_in_view(view, column)),
-            Some(PredictInput::Grid(_)) | None => false,
+            Some(PredictInput::Grid(_) | PredictInput::Replay(_)) | None => false,
         };
         let is_hidden = |it: &&String| is_hidden_input(it) || self.hides(Owner::Response(&provenance), it);
         let mut hidden: BTreeSet<String> = batch.sources.iter().filter(is_hidden).cloned().collect();

@@ -109,6 +109,11 @@ impl PiiPolicy {
         scope.is_some_and(|scope| scope.hides_any(&scope.catalog().pii_sources(owner, column)))
     }
 
+    /// Whether the caller may not read one of these PII columns.
+    pub(super) fn hides_any(&self, sources: &BTreeSet<PiiColumn>) -> bool {
+        self.0.as_ref().is_some_and(|scope| scope.hides_any(sources))
+    }
+
     /// The positions of the hidden features in the response to a read with this plan.
     pub fn hidden_features(&self, plan: &Arc<ServicePlan>) -> Vec<usize> {
         let Some(scope) = &self.0 else {

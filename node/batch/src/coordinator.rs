@@ -127,6 +127,13 @@ impl Coordinator {
             return Err(failure.into());
         }
         self.claim.authorize().await?;
+        if self.claim.job.spec.replay().is_some() {
+            let watched = self.claim.clone();
+            return tokio::select! {
+                finished = super::replay::run(&mut self.claim, &mut self.checkpoint, &running) => finished,
+                () = watched.revoked() => Ok(()),
+            };
+        }
         if !Task::is_registered(&self.claim.job) && !self.run_partitions(&running).await? {
             tracing::info!(job = self.claim.job.id, "job stopped here");
             return Ok(());

@@ -92,7 +92,7 @@ pub(crate) fn check_pipeline(
 ) -> Result<(), Failure> {
     let input = match input {
         PredictInput::Entities(view) => catalog.views.get(view).map(|view| &view.definition),
-        PredictInput::Grid(_) => None,
+        PredictInput::Grid(_) | PredictInput::Replay(_) => None,
     };
     // Request features come from the input here, and not from the spine of the training set.
     let provenance = Provenance {

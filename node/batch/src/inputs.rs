@@ -259,6 +259,7 @@ mod tests {
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,
+            replay: None,
             raw,
             as_of,
         }

@@ -14,6 +14,7 @@ pub mod export;
 mod inputs;
 mod layout;
 mod partition;
+pub mod replay;
 mod row_file;
 mod scheduled;
 mod scheduler;

@@ -1,4 +1,5 @@
 //! The stages of a pipeline run with `predict`: builds the input file, runs a batch prediction, and writes the result to a view.
+//! A run with `replay` only submits its job and waits for it.
 //!
 //! Invariants: every stage is idempotent, so a new leader repeats it and the view gets each row once; a run has the current
 //! permissions of the pipeline's owner.
@@ -11,6 +12,7 @@ use std::sync::Arc;
 use covey_auth::Authorizer;
 use covey_auth::work::RunAccess;
 use covey_features::push::EVENT_TIME;
+use covey_proto::v1;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
@@ -19,9 +21,11 @@ use covey_state::Rejection;
 use covey_state::governance::lineage::Owner;
 use covey_state::jobs::dataset::DatasetSpec;
 use covey_state::jobs::job::{BatchPrediction, Job, JobState, RowTime};
-use covey_state::jobs::pipeline::{PipelineRun, Predict, Stage};
+use covey_state::jobs::pipeline::{PipelineRun, Predict, PredictInput, Stage};
 use covey_training::pipelines::PredictStep;
 use futures::FutureExt as _;
+
+use super::replay;
 
 /// The function with which the pipeline driver advances these runs.
 pub fn pipeline_step(context: Context, authorizer: Authorizer) -> PredictStep {
@@ -65,6 +69,11 @@ async fn advance(
         JobState::Pending | JobState::Running => Ok(None),
         JobState::Failed { reason } => failed(format!("job `{id}` failed: {reason}")),
         JobState::Cancelled => failed(format!("job `{id}` was cancelled")),
+        JobState::Succeeded { .. } if record.pipeline.is_replay() => Ok(Some(Stage::Written {
+            job: id,
+            rows: job.count(replay::CHANGED),
+            skipped_rows: job.count(replay::SKIPPED),
+        })),
         JobState::Succeeded { .. } => {
             run.authorize(None).await?;
             let (rows, skipped_rows) = output::write(&run, &job).await?;
@@ -119,6 +128,19 @@ impl Run<'_> {
         let context = self.context;
         let policy = access.pii_policy();
         let deployment = &self.predict.deployment;
+        if let PredictInput::Replay(last) = self.predict.input {
+            let request = v1::SubmitReplayRequest {
+                deployment: deployment.clone(),
+                last_micros: Some(last),
+                current_data: true,
+                ..v1::SubmitReplayRequest::default()
+            };
+            let caller = Caller::internal(&self.author()).owned_by(access.owner());
+            let id = self.job_id();
+            let spec = replay::prepare(context, &caller, request, None).await?;
+            policy.hidden_in_replay(context, &caller, &spec).await?.check()?;
+            return replay::submit(context, &caller, &id, spec).await.map(drop);
+        }
         let caller = Caller::internal(&self.author());
         let into = covey_features::schema::usable(context, &caller, &self.predict.into).await?;
         let selection = covey_serving::select_models(context, &caller, deployment).await?;
@@ -153,6 +175,7 @@ impl Run<'_> {
             pinned_deployment: None,
             sources,
             input: Some(self.predict.input.clone()),
+            replay: None,
         };
         let caller = Caller::internal(&self.author()).owned_by(access.owner());
         let spec = super::batch_job(Some(batch));

@@ -54,6 +54,7 @@ pub use memory::run_parts_max;
 pub use rebuild::{for_model, verify};
 pub use registration::{expected_manifest, is_erased_since};
 pub use rewrite::{Removal, RowMask, without_rows};
+pub use served_spine::origins::{Origin, by_fingerprint};
 use tokio::time::Instant;
 
 /// The time limit of a single step of a build, which applies even if the caller's deadline is earlier.

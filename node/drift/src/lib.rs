@@ -29,6 +29,7 @@ mod row_keys;
 mod scorer;
 mod tallies;
 mod tally;
+mod traffic;
 mod verdict;
 mod window_close;
 mod windows;
@@ -59,14 +60,15 @@ pub use listing::{alerts, listed_reports, reports};
 pub use model_task::{ModelTask, model_task};
 pub use prediction_buffer::LoggedColumns;
 pub use quality::{
-    check_quality_settings, ineffective_quality_settings, newest_performance, not_estimable, performance,
-    query_column,
+    check_quality_settings, ineffective_quality_settings, may_have_labels, newest_performance, not_estimable,
+    performance, query_column,
 };
 pub use replay::replay;
 pub use retraining::faulty_windows;
 pub use row_keys::row_keys;
 pub use tallies::Tallies;
 pub use tally::{ScoredBatch, Tally};
+pub use traffic::served_by_window;
 
 /// The default window length: one day.
 pub(crate) const WINDOW_MICROS_DEFAULT: i64 = covey_state::time_span::DAY;

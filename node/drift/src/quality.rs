@@ -29,6 +29,7 @@ use tokio::time::Instant;
 use self::estimate::CalibrationSources;
 use self::labeled_days::{LabeledDay, LabeledDays};
 use self::settings::Plan;
+pub use self::spans::may_have_labels;
 use self::spans::{LogState, Span};
 use self::validity::{Freshness, Validity};
 

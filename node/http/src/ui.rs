@@ -53,7 +53,7 @@ static FILES: LazyLock<Vec<Asset>> = LazyLock::new(|| {
         "sources.js" "letters.js" "features.js" "datasets.js" "lineage.js" "layout.js"
         "search.js" "catalog.js" "definition.js" "streams.js" "view.js" "services.js" "feature.js"
         "profile.js" "histogram.js" "users.js"
-        "jobs.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"
+        "jobs.js" "replay.js" "runs.js" "history.js" "artifacts.js" "models.js" "pipelines.js"
         "deployments.js" "rules.js" "traffic.js" "rollout.js" "comparison.js"
         "drift.js" "windows.js" "heat.js" "verdict.js" "distribution.js" "quality.js" "estimates.js"
     ];

@@ -32,6 +32,7 @@ mod purge;
 mod qualifier;
 mod records;
 mod related;
+mod replays;
 mod report;
 mod resumption;
 mod rewrite;

@@ -276,6 +276,7 @@ mod tests {
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,
+            replay: None,
             service: None,
             raw: false,
             as_of: None,

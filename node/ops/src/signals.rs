@@ -63,6 +63,7 @@ pub(crate) async fn measure(
         AlertSignal::Rollback => Ok(operations::rollbacks(context, scope)),
         AlertSignal::Job => operations::failed_jobs(context, scope).await,
         AlertSignal::Pipeline => operations::pipelines(context, scope).await,
+        AlertSignal::Replay => operations::replays(context, scope).await,
         AlertSignal::Backup => Ok(operations::backup(
             &context.control.current(),
             context.clock.now(),

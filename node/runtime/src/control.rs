@@ -11,6 +11,7 @@ mod completeness;
 mod event_roles;
 mod homes;
 mod lookups;
+mod proposal;
 mod renames;
 mod shares;
 mod state;

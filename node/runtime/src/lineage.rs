@@ -3,6 +3,7 @@
 use covey_cluster::Consistency;
 use covey_state::governance::lineage::{Catalog, Provenance};
 use covey_state::jobs::dataset::{DatasetManifest, DatasetSpec, Spine};
+use covey_state::jobs::job::JobSpec;
 use covey_state::registry::{ModelVersion, TrainingLineage, VersionId, VersionSpec};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
 use covey_state::serving::ensemble::Ensemble;
@@ -130,6 +131,30 @@ pub fn of_batch<'a>(
                 .services
                 .insert((service.name.clone(), Some(service.revision)));
         }
+        Ok(provenance)
+    })
+}
+
+/// The provenance of a replay's features and labels. It is traced in [`ControlState::with_proposal`].
+pub fn of_replay<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    job: &'a JobSpec,
+) -> BoxFuture<'a, Result<Provenance, Failure>> {
+    Box::pin(async move {
+        let Some(batch) = &job.batch else {
+            return Ok(Provenance::unknown());
+        };
+        let primary = VersionId {
+            model: job.model.clone(),
+            number: batch.version,
+        };
+        let pinned = (batch.service.as_ref(), batch.pinned_deployment.as_deref());
+        let mut provenance = of_batch(context, caller, &primary, pinned).await?;
+        provenance.merge(of_log(context, caller, &batch.deployment, None).await?);
+        provenance
+            .spines
+            .extend(job.replay().and_then(|it| it.events.clone()));
         Ok(provenance)
     })
 }

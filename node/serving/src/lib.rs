@@ -48,7 +48,7 @@ pub use deployments::health::{add_blocked_reasons, findings};
 pub use deployments::repository::{deployment_to_load, load, unload};
 pub use deployments::rollback::roll_back;
 pub use replicas::replica_table::ReplicaTable;
-pub use request::ensemble::{ModelSelection, PinnedDeployment, select_models};
+pub use request::ensemble::{ModelSelection, PinnedDeployment, select_models, select_models_of};
 pub use request::outputs::{OutputPlan, OutputValues};
 pub use request::pinned::PinnedVersion;
 pub use request::query::{PredictQuery, Prediction};

@@ -37,7 +37,7 @@ const LOOPS: [(&str, Loop); 15] = [
 ];
 
 /// The loops whose work grows with the stored data. They run on low-priority threads.
-const BULK_LOOPS: [(&str, Loop); 18] = [
+const BULK_LOOPS: [(&str, Loop); 19] = [
     ("artifact repair", durability::run_replication_monitor),
     ("artifact scrub", artifacts::run_scrubber),
     ("backfill", covey_features::backfill::run),
@@ -49,6 +49,7 @@ const BULK_LOOPS: [(&str, Loop); 18] = [
     ("input lag", covey_ingest::sources::measure_input_lags),
     ("pipeline retests", pipelines::run_retests),
     ("replaced rows", covey_features::load::cleanup::run),
+    ("replay views", covey_batch::replay::run_cleanup),
     ("retention", covey_features::retention::run),
     ("runs of deleted experiments", covey_tracking::sweep::run),
     ("sources", |it| Box::pin(covey_ingest::sources::run_readers(it))),

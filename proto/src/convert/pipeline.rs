@@ -12,6 +12,16 @@ impl TryFrom<v1::Pipeline> for Pipeline {
     type Error = InvalidField;
 
     fn try_from(pipeline: v1::Pipeline) -> Result<Self, InvalidField> {
+        let predict = match (pipeline.predict, pipeline.replay) {
+            (Some(_), Some(_)) => {
+                return Err(InvalidField::new(
+                    "replay",
+                    "set only one of `predict` and `replay`",
+                ));
+            }
+            (None, Some(replay)) => Some(Predict::from(replay)),
+            (predict, None) => predict.map(Predict::try_from).transpose()?,
+        };
         Ok(Self {
             run: pipeline.run.map(Program::try_from).transpose()?.map(Box::new),
             name: pipeline.name,
@@ -36,7 +46,7 @@ impl TryFrom<v1::Pipeline> for Pipeline {
             }),
             label_maturity_micros: (pipeline.label_maturity_micros != 0)
                 .then_some(pipeline.label_maturity_micros),
-            predict: pipeline.predict.map(Predict::try_from).transpose()?.map(Box::new),
+            predict: predict.map(Box::new),
             paused: pipeline.paused,
             skip_faults: pipeline.skip_faults,
             owner: None,
@@ -70,19 +80,51 @@ impl TryFrom<v1::pipeline::Predict> for Predict {
     }
 }
 
-/// Omits the declarer, which is internal to the cluster.
-impl From<Predict> for v1::pipeline::Predict {
-    fn from(predict: Predict) -> Self {
-        let (entities, grid) = match predict.input {
-            PredictInput::Entities(view) => (view, String::new()),
-            PredictInput::Grid(dataset) => (String::new(), dataset),
-        };
+impl From<v1::pipeline::Replay> for Predict {
+    fn from(replay: v1::pipeline::Replay) -> Self {
         Self {
-            deployment: predict.deployment,
-            entities,
-            grid,
-            into: predict.into,
+            deployment: replay.deployment,
+            input: PredictInput::Replay(replay.last_micros),
+            into: String::new(),
+            declared_by: None,
         }
+    }
+}
+
+/// The fields `predict` and `replay`, of which one is set. Omits the declarer, which is internal to the cluster.
+fn predict_or_replay(predict: Predict) -> (Option<v1::pipeline::Predict>, Option<v1::pipeline::Replay>) {
+    let deployment = predict.deployment;
+    let (entities, grid) = match predict.input {
+        PredictInput::Entities(view) => (view, String::new()),
+        PredictInput::Grid(dataset) => (String::new(), dataset),
+        PredictInput::Replay(last_micros) => {
+            return (
+                None,
+                Some(v1::pipeline::Replay {
+                    deployment,
+                    last_micros,
+                }),
+            );
+        }
+    };
+    let written = v1::pipeline::Predict {
+        deployment,
+        entities,
+        grid,
+        into: predict.into,
+    };
+    (Some(written), None)
+}
+
+/// A run in stage `replayed`.
+fn replayed(run: v1::PipelineRun, job: String, rows: u64, skipped_rows: u64) -> v1::PipelineRun {
+    v1::PipelineRun {
+        stage: "replayed".to_owned(),
+        reason: format!("{rows} decisions would have changed"),
+        job,
+        rows,
+        skipped_rows,
+        ..run
     }
 }
 
@@ -121,6 +163,10 @@ impl From<Schedule> for v1::pipeline::Schedule {
 
 impl From<Pipeline> for v1::Pipeline {
     fn from(pipeline: Pipeline) -> Self {
+        let (predict, replay) = pipeline
+            .predict
+            .map(|it| predict_or_replay(*it))
+            .unwrap_or_default();
         Self {
             name: pipeline.name,
             model: pipeline.model,
@@ -140,7 +186,8 @@ impl From<Pipeline> for v1::Pipeline {
             schedule: pipeline.schedule.map(v1::pipeline::Schedule::from),
             run: pipeline.run.map(|program| (*program).into()),
             label_maturity_micros: pipeline.label_maturity_micros.unwrap_or(0),
-            predict: pipeline.predict.map(|predict| (*predict).into()),
+            predict,
+            replay,
             paused: pipeline.paused,
             skip_faults: pipeline.skip_faults,
             deployment: pipeline.deployment.unwrap_or_default(),
@@ -172,6 +219,7 @@ impl From<PipelineRun> for v1::PipelineRun {
     fn from(run: PipelineRun) -> Self {
         let started = without_stage(&run);
         let stage = |name: &str| name.to_owned();
+        let ended = if run.pipeline.is_replay() { replayed } else { written };
         match run.stage {
             Stage::Dataset => Self {
                 stage: stage("dataset"),
@@ -223,7 +271,7 @@ impl From<PipelineRun> for v1::PipelineRun {
                 job,
                 rows,
                 skipped_rows,
-            } => written(started, job, rows, skipped_rows),
+            } => ended(started, job, rows, skipped_rows),
             Stage::Failed { reason } => Self {
                 stage: stage("failed"),
                 reason,

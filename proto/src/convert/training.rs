@@ -24,6 +24,7 @@ impl TryFrom<v1::BatchPrediction> for BatchPrediction {
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,
+            replay: None,
             raw: batch.raw,
             as_of: batch.as_of.map(|as_of| match as_of {
                 AsOf::AsOfColumn(column) => RowTime::Column(column),
@@ -153,6 +154,7 @@ impl From<Job> for v1::Job {
                 rows: build.rows,
                 warnings: build.warnings.clone(),
             }),
+            replay: job.spec.replay().is_some(),
             spec: Some(job.spec.into()),
             state: state.into(),
             reason,
@@ -235,6 +237,7 @@ mod tests {
                 pinned_deployment: None,
                 sources: Vec::new(),
                 input: None,
+                replay: None,
                 service: None,
                 raw: true,
                 as_of,

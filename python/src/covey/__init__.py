@@ -61,6 +61,7 @@ from .definitions import (
     Project,
     Quality,
     Quota,
+    Replay,
     Retrieval,
     Role,
     RoleBinding,
@@ -77,6 +78,7 @@ from .definitions import (
     Training,
     VectorIndex,
 )
+from .deployments.replayed import Replayed
 from .errors import (
     AlreadyExistsError,
     ArgumentTypeError,
@@ -96,7 +98,17 @@ from .errors import (
 )
 from .expressions.endpoint import Endpoint
 from .expressions.events import Events
-from .expressions.expression import Expression, horizon, prediction, reasons, target_date, target_time, when
+from .expressions.expression import (
+    Expression,
+    decision,
+    horizon,
+    prediction,
+    reasons,
+    target_date,
+    target_time,
+    threshold,
+    when,
+)
 from .expressions.loop import Retrain
 from .expressions.model import FittedModel
 from .expressions.retraining import Retrained
@@ -310,6 +322,8 @@ __all__ = [
     "Quality",
     "Quota",
     "Removed",
+    "Replay",
+    "Replayed",
     "Retrain",
     "Retrained",
     "Retrieval",
@@ -338,6 +352,7 @@ __all__ = [
     "Verification",
     "connect",
     "connect_async",
+    "decision",
     "horizon",
     "infer_view",
     "prediction",
@@ -346,6 +361,7 @@ __all__ = [
     "start",
     "target_date",
     "target_time",
+    "threshold",
     "when",
     "with_conventions",
 ]

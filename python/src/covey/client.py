@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar
 from . import backtesting, local
 from .calls import checked, checked_plan, rewording
 from .catalog import applying, discovery, lifecycle, objects, projects, shards
-from .deployments import approvals, recommending, rollouts, serving
+from .deployments import approvals, recommending, replays, rollouts, serving
 from .errors import DeadlineError, UnavailableError, UnsupportedError
 from .expressions import error_names
 from .expressions.endpoint import Endpoint
@@ -164,6 +164,8 @@ class Client:
     predict = _blocking(read_only(serving.predict))
     recommend = _blocking(read_only(recommending.recommend))
     predict_all = _blocking(batches.predict_all)
+    replay = _blocking(replays.replay)
+    replay_result = _blocking(replays.replay_result)
     submit_predictions = _blocking(builds.submit_predictions)
     label = _blocking(labeling.label)
     prediction_log = _blocking(prediction_log.prediction_log)
@@ -272,6 +274,8 @@ class AsyncClient:
     predict = _async(read_only(serving.predict))
     recommend = _async(read_only(recommending.recommend))
     predict_all = _async(batches.predict_all)
+    replay = _async(replays.replay)
+    replay_result = _async(replays.replay_result)
     submit_predictions = _async(builds.submit_predictions)
     label = _async(labeling.label)
     prediction_log = _async(prediction_log.prediction_log)

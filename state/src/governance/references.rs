@@ -105,7 +105,7 @@ impl<'a> Definition<'a> {
         match input {
             Some(PredictInput::Entities(view)) => self.with(Form::Input, field, [view]),
             Some(PredictInput::Grid(dataset)) => self.uses(field, [dataset]),
-            None => self,
+            Some(PredictInput::Replay(_)) | None => self,
         }
     }
 }
@@ -210,9 +210,11 @@ pub(crate) fn dataset(spec: &DatasetSpec) -> Definition<'_> {
 
 pub(crate) fn job<'a>(id: &'a str, spec: &'a JobSpec) -> Definition<'a> {
     let batch = spec.batch.as_ref();
+    let replayed = spec.replay().into_iter().flat_map(|it| &it.views);
     Definition::new("id", id, Form::Label)
         .uses("batch.deployment", batch.map(|it| &it.deployment))
         .uses("dataset", [&spec.dataset])
         .uses("model", [&spec.model])
         .reads("batch.input", batch.and_then(|it| it.input.as_ref()))
+        .with(Form::Input, "replay", replayed)
 }

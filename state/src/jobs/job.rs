@@ -12,6 +12,7 @@ use crate::id::{NodeId, Timestamp};
 use crate::jobs::build_filter::BuildFilter;
 use crate::jobs::custom_job::Program;
 use crate::jobs::dataset::{DatasetManifest, DatasetPart, DatasetSpec, PinnedInputs};
+use crate::jobs::replay::Replay;
 use crate::machine::version::{ClusterFeature as Feature, ClusterVersion, needs};
 use crate::record::Record;
 use crate::registry::Artifact;
@@ -62,6 +63,9 @@ pub struct BatchPrediction {
     /// Where a pipeline took the rows from.
     #[n(10)]
     pub input: Option<crate::jobs::pipeline::PredictInput>,
+    /// Makes this a replay of the deployment's prediction log. It has no `file`, and `rows` is an estimate.
+    #[n(11)]
+    pub replay: Option<Box<Replay>>,
 }
 
 impl BatchPrediction {
@@ -70,12 +74,14 @@ impl BatchPrediction {
     pub(crate) fn required_version(&self) -> ClusterVersion {
         let Self {
             deployment: _, version: _, file: _, rows: _, partition_rows: _, raw: _, as_of: _, service, pinned_deployment, sources: _, input,
+            replay,
         } = self;
         needs([
             (Feature::BatchPrediction, true),
             (Feature::Revisions, service.is_some() || pinned_deployment.is_some()),
             (Feature::RulesService, pinned_deployment.iter().any(|it| it.rules_service.is_some())),
             (Feature::ScheduledPredictions, input.is_some()),
+            (Feature::Replays, replay.is_some()),
         ])
     }
 
@@ -305,6 +311,11 @@ impl JobSpec {
         self.batch.is_some() || self.build.is_some()
     }
 
+    /// The replay, if the job is one.
+    pub fn replay(&self) -> Option<&Replay> {
+        self.batch.as_ref()?.replay.as_deref()
+    }
+
     /// Whether this is a built-in training job.
     pub const fn is_training(&self) -> bool {
         !self.has_parts() && self.run.is_none()
@@ -442,4 +453,24 @@ pub struct Job {
     #[cbor(skip_if = "crate::registry::output_files::OutputFiles::is_empty")]
     #[serde(skip)]
     pub files: crate::registry::output_files::OutputFiles,
+}
+
+impl Job {
+    /// The number of rows in the result of a batch prediction or a replay.
+    pub fn result_rows(&self) -> u64 {
+        match &self.spec.batch {
+            Some(batch) if batch.replay.is_none() => batch.rows,
+            Some(_) | None => self.count("rows"),
+        }
+    }
+
+    /// A metric that is a count; 0 if the job lacks it.
+    #[allow(
+        clippy::cast_sign_loss,
+        clippy::cast_possible_truncation,
+        reason = "counts are whole numbers below 2^53"
+    )]
+    pub fn count(&self, metric: &str) -> u64 {
+        self.metrics.get(metric).map_or(0, |count| *count as u64)
+    }
 }

@@ -129,7 +129,7 @@ pub struct Pipeline {
     pub incarnation: Option<Timestamp>,
 }
 
-/// A batch prediction whose result is written to a view.
+/// A batch prediction whose result is written to a view, or a replay.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Predict {
     /// The deployment whose models and outputs are used.
@@ -138,7 +138,7 @@ pub struct Predict {
     /// The rows to score.
     #[n(1)]
     pub input: PredictInput,
-    /// The view to write.
+    /// The view to write; empty for a replay.
     #[n(2)]
     pub into: String,
     /// The user whose permissions apply to each run; `None` if authentication was off.
@@ -155,14 +155,18 @@ pub enum PredictInput {
     /// The entities and horizons of this dataset's grid spine, at the run's forecast origin.
     #[n(1)]
     Grid(#[n(0)] String),
+    /// The decisions of this many microseconds before the run, which are replayed with today's data. Since cluster version 5.
+    #[n(2)]
+    Replay(#[n(0)] i64),
 }
 
 impl PredictInput {
-    /// The object that a reader of these rows needs permission for.
-    pub fn object(&self) -> Object {
+    /// The object that a reader of these rows needs permission for, other than the deployment.
+    pub fn object(&self) -> Option<Object> {
         match self {
-            Self::Entities(view) => Object::named(ObjectKind::View, view),
-            Self::Grid(dataset) => Object::named(ObjectKind::Dataset, dataset),
+            Self::Entities(view) => Some(Object::named(ObjectKind::View, view)),
+            Self::Grid(dataset) => Some(Object::named(ObjectKind::Dataset, dataset)),
+            Self::Replay(_) => None,
         }
     }
 }
@@ -185,9 +189,16 @@ impl Pipeline {
             (Feature::LabelPolicies, label_maturity_micros.is_some()),
             (Feature::Projects, run.iter().any(|it| it.project.is_some())),
             (Feature::ScheduledPredictions, predict.is_some() || *paused || !LEGACY_GATE_METRICS.contains(&gate_metric.as_str())),
+            (Feature::Replays, self.is_replay()),
             (Feature::RetrainingLoop, deployment.is_some() || *champion_features || incarnation.is_some()),
             (Feature::Owners, owner.is_some() || self.owner().is_some_and(|it| it.secret().is_some())),
         ])
+    }
+
+    /// Whether its runs replay a prediction log.
+    pub fn is_replay(&self) -> bool {
+        let input = self.predict.as_ref().map(|it| &it.input);
+        matches!(input, Some(PredictInput::Replay(_)))
     }
 
     /// The name of the dataset that has the holdout sets.
@@ -313,15 +324,15 @@ pub enum Stage {
         #[n(0)]
         job: String,
     },
-    /// The predictions are in the view.
+    /// The predictions are in the view, or the replay has ended.
     #[n(7)]
     Written {
         #[n(0)]
         job: String,
-        /// The number of rows that the view has from this run.
+        /// The number of rows that the view has from this run, or of the decisions that a replay has changed.
         #[n(1)]
         rows: u64,
-        /// The number of rows without a prediction, or that the view rejected.
+        /// The number of rows without a prediction, that the view rejected, or that could not be replayed.
         #[n(2)]
         skipped_rows: u64,
     },

@@ -116,11 +116,14 @@ pub enum AlertSignal {
     /// A quality metric of a deployment's latest window, estimated without labels. Since cluster version 4.
     #[n(22)]
     EstimatedQuality,
+    /// The decisions that changed in the last finished run of a replay pipeline. Since cluster version 5.
+    #[n(23)]
+    Replay,
 }
 
 impl AlertSignal {
     /// All signals.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Drift,
         Self::Quality,
         Self::Latency,
@@ -144,6 +147,7 @@ impl AlertSignal {
         Self::Mirror,
         Self::Owner,
         Self::EstimatedQuality,
+        Self::Replay,
     ];
 
     /// Its name in declarations. Names from `node` to `settings` are also finding topics.
@@ -172,6 +176,7 @@ impl AlertSignal {
             Self::Mirror => "mirror",
             Self::Owner => "owner",
             Self::EstimatedQuality => "estimated_quality",
+            Self::Replay => "replay",
         }
     }
 
@@ -188,6 +193,7 @@ impl AlertSignal {
                 | Self::SourceLag
                 | Self::Backup
                 | Self::Mirror
+                | Self::Replay
         )
     }
 

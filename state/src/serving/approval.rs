@@ -29,6 +29,9 @@ pub enum ApprovalCommand {
     /// Approves one change of the deployment with this name, replacing any earlier approval.
     #[n(1)]
     Approve(#[n(0)] String, #[n(1)] DeploymentChange),
+    /// Like [`Self::Approve`], with the job of the replay that the approver has reviewed. Since cluster version 5.
+    #[n(2)]
+    ApproveReplayed(#[n(0)] String, #[n(1)] DeploymentChange, #[n(2)] String),
 }
 
 /// A user's change to a deployment.
@@ -65,6 +68,9 @@ pub struct ChangeApproval {
     /// The service revision that an approved declaration pins.
     #[n(4)]
     pub service_revision: Option<u64>,
+    /// The job of the replay that the approver has reviewed.
+    #[n(5)]
+    pub replay: Option<String>,
 }
 
 impl Deployment {

@@ -1,27 +1,31 @@
 //! `covey plan` and `covey apply --dry-run`: what applying definitions would change, and what depends on it.
 
 use covey_cli_core::error::CliError;
-use covey_cli_core::output::{Listing, Output, print_json, print_notice};
+use covey_cli_core::output::{Listing, Output, print_json, print_line, print_notice};
 use covey_client::Client;
-use covey_definitions::{Defined as _, failure_status, is_unsupported};
+use covey_definitions::{Defined as _, Kind, failure_status, is_unsupported};
 use covey_proto::{diff, v1};
+use covey_state::TimeSpan;
 use serde_json::{Value as Json, json};
 
 use super::{Definitions, local, objects, print_settings};
 use crate::access::Access;
+use crate::commands::replay;
 
 const NOT_COMPARED: &str = "not compared";
 
-/// Prints the plan, with `print_detail` for the lines after the table. Without a cluster, lists what the files define.
+/// Prints the plan, with `print_detail` for the lines after the table, and replays the period `replay`.
+/// Without a cluster, lists what the files define.
 pub(super) async fn run(
     options: &Definitions,
     access: &Access,
     print_detail: fn(&str),
+    replay: Option<TimeSpan>,
 ) -> Result<(), CliError> {
     let request = options.load(access)?;
     let reply = match access.connect().await {
         Ok(client) => plan(&client, &request).await?,
-        Err(error) if error.is_unavailable() => {
+        Err(error) if error.is_unavailable() && replay.is_none() => {
             let steps = objects(&request).map(|it| v1::ApplyStep {
                 kind: it.kind().to_string(),
                 name: it.name().to_owned(),
@@ -49,15 +53,27 @@ pub(super) async fn run(
         .enumerate()
         .filter_map(|(row, it)| Some((row, format!("{} `{}`", it.kind, it.name), it.details.as_ref()?)));
     let updates = planned.clone().filter(|(.., change)| change.action == "update");
+    let is_valid = planned.clone().all(|(.., change)| change.rejection.is_empty());
+    let replays = match replay {
+        Some(last) if is_valid => replay_updates(options, access, &reply.steps, last).await?,
+        Some(_) | None => Vec::new(),
+    };
     if access.output == Output::Json {
         let mut rows = listing.json();
         updates.for_each(|(row, _, change)| add_details(&mut rows[row], change));
+        for (row, id, pages) in &replays {
+            rows[row]["replay"] = replay::display::json(id, pages)?;
+        }
         print_json(&rows);
     } else {
         listing.print(access.output);
         updates.for_each(|(_, title, change)| {
             print_detail(&format!("\n{title}\n  {}", details(change).join("\n  ")))
         });
+        for (_, id, pages) in &replays {
+            print_line("");
+            replay::display::print(id, pages, access.output)?;
+        }
     }
     reply.settings.iter().for_each(print_settings);
     let rejected = planned.filter(|(.., change)| !change.rejection.is_empty());
@@ -71,6 +87,34 @@ pub(super) async fn run(
             "nothing has changed; correct the definitions, beginning with the first",
         )),
     }
+}
+
+/// Replays each deployment that would be updated. Returns the position of its step, the job and the result.
+async fn replay_updates(
+    options: &Definitions,
+    access: &Access,
+    steps: &[v1::ApplyStep],
+    last: TimeSpan,
+) -> Result<Vec<(usize, String, Vec<v1::GetReplayReply>)>, CliError> {
+    let objects = covey_definitions::load(&options.file)?;
+    let client = access.connect().await?;
+    let mut replays = Vec::new();
+    for (row, step) in steps.iter().enumerate() {
+        let is_update = step.details.as_ref().is_some_and(|it| it.action == "update");
+        if step.kind == Kind::Deployment.to_string() && is_update {
+            let request = v1::SubmitReplayRequest {
+                last_micros: Some(last.micros()),
+                ..replay::proposal(&step.name, &objects)
+            };
+            let id = client.training().submit_replay(request).await?.into_inner().id;
+            let pages = replay::result(&client, &id, replay::EXAMPLES).await?;
+            replays.push((row, id, pages));
+        }
+    }
+    if replays.is_empty() {
+        print_notice("no deployment would be updated, so nothing was replayed");
+    }
+    Ok(replays)
 }
 
 /// Plans on the node, or here if that has an earlier release, and compares the definitions that have local files.

@@ -99,12 +99,15 @@ impl AlertDefinition {
                 "`{}` needs the field `above`, a duration such as 50ms or 2h, and no `below`",
                 self.watch
             )),
-            (Some(AlertSignal::DeadLetters), Some(Limit::Number(count)), None) => Ok(count),
+            (Some(AlertSignal::DeadLetters | AlertSignal::Replay), Some(Limit::Number(count)), None) => {
+                Ok(count)
+            }
             // The node validates `watch` and lists the valid values.
             (None, ..) | (_, None, None) => Ok(0.0),
-            (Some(AlertSignal::DeadLetters), ..) => Err(
-                "`dead_letters` accepts the field `above`, a count such as 100, and no `below`".to_owned(),
-            ),
+            (Some(AlertSignal::DeadLetters | AlertSignal::Replay), ..) => Err(format!(
+                "`{}` accepts the field `above`, a count such as 100, and no `below`",
+                self.watch
+            )),
             (..) => Err(format!("`{}` has no limit: omit `above` and `below`", self.watch)),
         }
     }

@@ -282,6 +282,15 @@ pub(super) struct PipelineDefinition {
     #[serde(default, deserialize_with = "empty_is_default")]
     champion_features: bool,
     predict: Option<PredictDefinition>,
+    replay: Option<ReplayDefinition>,
+}
+
+/// The `replay` field of a pipeline.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+struct ReplayDefinition {
+    deployment: String,
+    last: TimeSpan,
 }
 
 /// The `predict` field of a pipeline.
@@ -304,7 +313,7 @@ impl PipelineDefinition {
             ("gate", self.gate.is_some()),
             ("cooldown", self.cooldown.is_some()),
         ];
-        let is_retraining = self.predict.is_none();
+        let is_retraining = self.predict.is_none() && self.replay.is_none();
         if let Some((field, _)) = required.iter().find(|(_, is_set)| is_retraining && !is_set) {
             return Err(format!("missing field `{field}`"));
         }
@@ -338,6 +347,10 @@ impl PipelineDefinition {
                 entities: predict.entities.unwrap_or_default(),
                 grid: predict.grid.unwrap_or_default(),
                 into: predict.into,
+            }),
+            replay: self.replay.map(|replay| v1::pipeline::Replay {
+                deployment: replay.deployment,
+                last_micros: replay.last.micros(),
             }),
             text_parameters,
             schedule: self.schedule.map(v1::pipeline::Schedule::try_from).transpose()?,

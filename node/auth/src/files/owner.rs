@@ -110,8 +110,9 @@ impl FileAccess {
             return Ok(self.unreadable(object));
         }
         if let Some(batch) = &spec.batch {
-            let input = batch.input.as_ref().map(|input| input.object());
-            if let Some(input) = input.filter(|input| !self.may(Action::Read, input)) {
+            let mut inputs = Vec::from_iter(batch.input.as_ref().and_then(|input| input.object()));
+            inputs.extend(batch.replay.iter().flat_map(|it| it.inputs()));
+            if let Some(input) = inputs.into_iter().find(|input| !self.may(Action::Read, input)) {
                 return Ok(self.unreadable(input));
             }
             let hidden = self

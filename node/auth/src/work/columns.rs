@@ -102,6 +102,13 @@ pub(super) async fn of_job(context: &Context, caller: &Caller, job: &JobSpec) ->
         columns.extend(of_selectors(&control, spec, service));
         return Ok(columns);
     }
+    if let (Some(batch), Some(replay)) = (&job.batch, job.replay()) {
+        let provenance = lineage::of_replay(context, caller, job).await?;
+        let control = context.control.current().with_proposal(replay);
+        let mut columns = sources(&control, Owner::Stored(&provenance), &batch.sources);
+        columns.extend(control.lineage().label_sources(&provenance));
+        return Ok(columns);
+    }
     if job.dataset.is_empty() {
         return Ok(Columns::new());
     }

@@ -53,6 +53,7 @@ pub(super) async fn build(
                 .check_shared(&run.record.pipeline.name, [view])?;
             add_entities(run, &caller, view, policy, is_wanted, &mut file).await?
         }
+        PredictInput::Replay(_) => return Err(Failure::invalid("predict", "a replay has no input file")),
         PredictInput::Grid(name) => {
             let manifest = dataset::newest_manifest(context, &caller, name).await?;
             let Spine::Grid(grid) = &manifest.spec.spine else {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow_array::cast::AsArray as _;
 use arrow_array::{Array as _, ArrayRef, RecordBatch};
-use arrow_schema::Field;
+use arrow_schema::{DataType as ArrowType, Field};
 use covey_features::group::{key_text, value_texts};
 use covey_files::{Cell, Converter};
 use covey_runtime::artifacts::LocalArtifact;
@@ -215,6 +215,37 @@ impl KeyFile {
     /// Whether it has all these columns.
     pub fn has(&self, names: &[String]) -> bool {
         names.iter().all(|name| position(&self.columns, name).is_some())
+    }
+
+    /// The names of the columns that can hold a join key: strings, integers and lists.
+    pub fn key_columns(&self) -> impl Iterator<Item = &str> {
+        let can_hold = |kind: &ArrowType| kind.is_string() || kind.is_integer() || kind.is_nested();
+        let fields = self.head.schema().fields().iter();
+        fields
+            .filter(move |it| can_hold(it.data_type()))
+            .map(|it| it.name().as_str())
+    }
+
+    /// The values of a string column, without nulls.
+    pub async fn strings(&self, ctx: &Context, name: &str) -> Result<Vec<String>, Failure> {
+        let position = position(&self.columns, name);
+        let file = self.file.clone();
+        let head = self.head.clone();
+        let read = move || -> Result<Vec<String>, BoxError> {
+            let projection = ProjectionMask::roots(head.parquet_schema(), position);
+            let reader = ParquetRecordBatchReaderBuilder::new_with_metadata(file, head);
+            let mut found = Vec::new();
+            for batch in reader.with_projection(projection).build()? {
+                let batch = batch?;
+                let column = batch.columns().first().ok_or("it lacks the column")?;
+                for cell in covey_files::cells(batch.schema_ref().field(0), column, Some(DataType::String))? {
+                    found.extend(cell.ok().as_ref().and_then(key_text));
+                }
+            }
+            Ok(found)
+        };
+        let found = ctx.compute.run(read).await;
+        found.map_err(|error| Failure::internal("reading the file", error))
     }
 
     /// Whether any of the filters selects a row.

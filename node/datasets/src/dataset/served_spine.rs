@@ -4,7 +4,7 @@
 //! The log is read twice: first to count the examples, then as they are requested. If the training set has a label, only
 //! mature predictions with a label are examples: before maturity, the labels that arrive first would be overrepresented.
 
-mod origins;
+pub(super) mod origins;
 mod recompute;
 
 use std::collections::{BTreeMap, BTreeSet};

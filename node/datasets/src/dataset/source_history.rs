@@ -73,7 +73,7 @@ fn describe(review: &Review, view: &str, dataset: &DatasetManifest, label: &str)
 }
 
 /// The sources that are stored with the projects of these views.
-async fn sources_near(ctx: &Context, views: &[&InstalledView]) -> Result<Vec<SourceRecord>, Failure> {
+pub async fn sources_near(ctx: &Context, views: &[&InstalledView]) -> Result<Vec<SourceRecord>, Failure> {
     let homes = views.iter().map(|it| ctx.groups.home(&it.definition.name));
     let groups: BTreeSet<GroupId> = homes.flat_map(|it| it.roots()).collect();
     // A build may have outlasted the request's deadline.

@@ -58,6 +58,21 @@ impl Span {
     }
 }
 
+/// Whether a label may have been recorded for a prediction with an event time in this period.
+pub async fn may_have_labels(
+    context: &Context,
+    caller: &Caller,
+    deployment: &str,
+    period: std::ops::Range<Timestamp>,
+) -> Result<bool, Failure> {
+    let state = LogState::read(context, caller, deployment).await?;
+    Ok(state.may_have_labels(Span {
+        // The day of the earliest possible time would begin before it.
+        start: period.start.max(Timestamp::MIN.plus_micros(DAY)),
+        end: period.end,
+    }))
+}
+
 impl LogState {
     pub(super) async fn read(context: &Context, caller: &Caller, deployment: &str) -> Result<Self, Failure> {
         let mut keys = vec![Key::Clock];

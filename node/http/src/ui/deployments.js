@@ -6,6 +6,7 @@ import { h } from './dom.js';
 import { sample, traffic } from './live.js';
 import { badge, card, empty, facts, head, lineageLink, link, table, versionLink, wrapped } from './parts.js';
 import { retraining } from './pipelines.js';
+import { approval } from './replay.js';
 import { rollout, scaling } from './rollout.js';
 import { at } from './route.js';
 import { rules } from './rules.js';
@@ -68,6 +69,7 @@ async function one(deployment, name, nodes) {
   return [
     head(name, [target(spec), ' ', state(deployment), ' · ', related], breadcrumbs),
     nodes && totals(spec, nodes),
+    approval(deployment),
     await rules(deployment),
     nodes && activity(spec, nodes),
     rollout(deployment),

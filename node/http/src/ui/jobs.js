@@ -21,6 +21,7 @@ import {
   versionLink,
   wrapped,
 } from './parts.js';
+import { replayResult } from './replay.js';
 import { at, update } from './route.js';
 import { count, duration, measure, number, plural, word } from './words.js';
 
@@ -40,7 +41,7 @@ export const jobs = {
   async show([id], query) {
     if (id) return one(id);
     const all = list((await call('Training/ListJobs')).jobs);
-    const title = head('Jobs', 'Training, batch prediction and custom jobs.');
+    const title = head('Jobs', 'Training, batch prediction, replay and custom jobs.');
     if (!all.length) return [title, empty('No jobs yet.', 'covey train --help')];
     const wanted = query.get('state') ?? '';
     const matches = (/** @type {string} */ state) => all.filter((job) => !state || stateOf(job) === state);
@@ -72,7 +73,7 @@ export const isActive = (job) => ['pending', 'running'].includes(stateOf(job));
 const state = (job) => badge(stateOf(job), TONES[stateOf(job)]);
 
 /** @param {any} job */
-const kind = ({ spec }) => (spec.run ? 'custom job' : spec.batch ? 'batch prediction' : spec.algorithm);
+const kind = ({ spec, replay }) => (replay ? 'replay' : spec.run ? 'custom job' : spec.batch ? 'batch prediction' : spec.algorithm);
 
 /** The time from submission until the end, or until now. @param {any} job */
 const elapsed = (job) =>
@@ -129,6 +130,7 @@ async function one(id) {
       [['#/jobs', 'Jobs']],
     ),
     job.reason && errorNote(job.reason),
+    job.replay && stateOf(job) === 'succeeded' && (await replayResult(id)),
     card(
       'Details',
       facts({
@@ -141,7 +143,7 @@ async function one(id) {
             : spec.dataset,
         model: modelOf(job),
         deployment: spec.batch ? link('deployments', spec.batch.deployment) : '',
-        rows: spec.batch ? count(spec.batch.rows) : '',
+        rows: spec.batch && !job.replay ? count(spec.batch.rows) : '',
         search: spec.search ? `${spec.search.method}${spec.search.trials ? `, ${plural(spec.search.trials, 'trial')}` : ''}` : '',
         image: spec.run?.image ?? '',
         command: spec.run?.command ? h('code', spec.run.command.join(' ')) : '',
@@ -152,6 +154,7 @@ async function one(id) {
       losses.length > 1 &&
         card('Training curve', 'loss after each step', lines('Loss after each step', [{ name: 'loss', points: losses }])),
       metrics.length > 0 &&
+        !job.replay &&
         card(
           'Metrics',
           'in-sample, except holdout_* and validation_loss',

@@ -73,6 +73,10 @@ pub async fn ineffective_settings(
             scope.names(&catalog.views).is_empty().then_some("view")
         }
         AlertSignal::Pipeline => scope.names(&catalog.pipelines).is_empty().then_some("pipeline"),
+        AlertSignal::Replay => {
+            let mut replays = catalog.pipelines.values().filter(|it| it.is_replay());
+            (!replays.any(|it| rule.applies_to(&it.name))).then_some("pipeline with `replay`")
+        }
         AlertSignal::Source | AlertSignal::SourceLag => {
             let sources = covey_ingest::sources::measure(context, caller).await?.sources;
             (!sources.iter().any(|it| rule.applies_to(&it.source))).then_some("source")

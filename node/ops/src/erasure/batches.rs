@@ -20,7 +20,7 @@ use super::contents::{self, CHAINED, NO_REVISION};
 use super::datasets::DatasetFindings;
 use super::lineage::{KeyColumns, has_key};
 use super::lookups::Lookups;
-use super::{Finding, Report, Run};
+use super::{Finding, Report, Run, replays};
 
 /// Whether a batch prediction's files contain the entities.
 enum Outcome {
@@ -54,7 +54,7 @@ pub(super) async fn erase(
             || match &batch.input {
                 Some(PredictInput::Entities(view)) => run.target.has_view(view),
                 Some(PredictInput::Grid(_)) => job.erased_at.is_none(),
-                None => false,
+                Some(PredictInput::Replay(_)) | None => false,
             }
             || pinned_columns(run, &job, batch)
                 .iter()
@@ -66,13 +66,14 @@ pub(super) async fn erase(
             affected.insert(job.id.clone());
             continue;
         }
+        let what = if batch.replay.is_some() { "replay" } else { "batch prediction" };
         let reason = match search(run, &job, batch, set, &mut lookups).await {
             Ok(Outcome::Absent) => continue,
             Ok(Outcome::Present) if job.state.is_final() => {
                 let group = run.ctx.groups.group_of_name(&job.id);
                 let id = job.id.clone();
                 report.propose(run, group, subject, Erasure::Job { id }).await?;
-                report.record(run, "batch prediction", subject, batch.rows);
+                report.record(run, what, subject, job.result_rows());
                 affected.insert(job.id.clone());
                 continue;
             }
@@ -83,7 +84,7 @@ pub(super) async fn erase(
             Err(failure) => format!("cannot be read: {}", chain(&failure)),
         };
         report.left.add(run, subject, |id| {
-            format!("files of batch prediction `{id}`, which {reason}")
+            format!("files of {what} `{id}`, which {reason}")
         });
         affected.insert(job.id.clone());
     }
@@ -98,6 +99,10 @@ async fn search(
     set: Option<Finding>,
     lookups: &mut Lookups,
 ) -> Result<Outcome, Failure> {
+    if batch.replay.is_some() {
+        let is_present = replays::holds_entities(run, job, batch).await?;
+        return Ok(if is_present { Outcome::Present } else { Outcome::Absent });
+    }
     let set = match set {
         Some(Finding::ErasedEarlier) => search_erased_set(run, job).await?,
         other => other,
@@ -238,7 +243,7 @@ fn pinned_columns(run: &Run<'_>, job: &Job, batch: &BatchPrediction) -> Vec<KeyC
 /// The view whose entities a pipeline has scored.
 async fn input_view(run: &Run<'_>, batch: &BatchPrediction) -> Result<Option<String>, Failure> {
     Ok(match &batch.input {
-        None => None,
+        None | Some(PredictInput::Replay(_)) => None,
         Some(PredictInput::Entities(view)) => Some(view.clone()),
         Some(PredictInput::Grid(name)) => {
             let newest = dataset::list(run.ctx, run.caller, name).await?.pop();

@@ -113,6 +113,7 @@ fn refresh(context: Context) -> BoxFuture<'static, ()> {
                     | AlertSignal::Errors
                     | AlertSignal::Owner
                     | AlertSignal::EstimatedQuality
+                    | AlertSignal::Replay
             )
     };
     let signals = AlertSignal::ALL.into_iter().filter(is_exported);

@@ -10,6 +10,7 @@ use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::group_client::{same_kind, same_named};
 use covey_runtime::metrics::SignalGauge;
+use covey_state::access::project::local_name;
 use covey_state::jobs::job::{JobSpec, JobState};
 use covey_state::jobs::pipeline;
 use covey_state::serving::rollout;
@@ -106,22 +107,9 @@ pub(super) async fn pipelines(context: &Context, scope: Scope<'_>) -> Result<Rea
     let catalog = context.control.current();
     let mut readings = Readings::default();
     for name in scope.names(&catalog.pipelines) {
-        let caller = caller();
-        let group = context.groups.group_of_name(&name);
-        let first = Key::PipelineRun(name.clone(), 0);
-        let mut pages = context
-            .groups
-            .pages(&caller, group, first, same_named, Consistency::Local);
-        let mut failed_run = None;
-        while let Some(page) = pages.next().await? {
-            for (_, record) in page {
-                if let Record::PipelineRun(run) = record
-                    && run.stage.is_final()
-                {
-                    failed_run = matches!(run.stage, pipeline::Stage::Failed { .. }).then_some(run.number);
-                }
-            }
-        }
+        let last = last_run(context, &name, pipeline::Stage::is_final).await?;
+        let failed = last.filter(|run| matches!(run.stage, pipeline::Stage::Failed { .. }));
+        let failed_run = failed.map(|run| run.number);
         readings.sample(SignalGauge::PipelineFailed, &[&name], flag(failed_run.is_some()));
         if let Some(run) = failed_run {
             let observation = Observation::new(format!("pipeline/{name}"), 1.0, format!("run {run} failed"));
@@ -131,6 +119,56 @@ pub(super) async fn pipelines(context: &Context, scope: Scope<'_>) -> Result<Rea
         }
     }
     Ok(readings)
+}
+
+/// The decisions that changed in the last successful run of each replay pipeline.
+pub(super) async fn replays(context: &Context, scope: Scope<'_>) -> Result<Readings, Failure> {
+    let catalog = context.control.current();
+    let mut readings = Readings::default();
+    for name in scope.names(&catalog.pipelines) {
+        if !catalog.pipelines[&name].is_replay() {
+            continue;
+        }
+        let last = last_run(context, &name, |it| matches!(it, pipeline::Stage::Written { .. })).await?;
+        let Some(run) = last.filter(|run| run.pipeline.is_replay()) else {
+            continue;
+        };
+        if let pipeline::Stage::Written { job, rows, .. } = run.stage {
+            let job = local_name(&job);
+            let description =
+                format!("{rows} decisions would change with today's data; see `covey replay --show {job}`");
+            let observation = Observation::new(format!("pipeline/{name}"), rows as f64, description);
+            readings
+                .observations
+                .push(observation.with("pipeline", name).with("run", run.number));
+        }
+    }
+    Ok(readings)
+}
+
+/// A pipeline's newest run in a stage that is wanted.
+async fn last_run(
+    context: &Context,
+    name: &str,
+    is_wanted: fn(&pipeline::Stage) -> bool,
+) -> Result<Option<Box<pipeline::PipelineRun>>, Failure> {
+    let caller = caller();
+    let group = context.groups.group_of_name(name);
+    let first = Key::PipelineRun(name.to_owned(), 0);
+    let mut pages = context
+        .groups
+        .pages(&caller, group, first, same_named, Consistency::Local);
+    let mut last = None;
+    while let Some(page) = pages.next().await? {
+        for (_, record) in page {
+            if let Record::PipelineRun(run) = record
+                && is_wanted(&run.stage)
+            {
+                last = Some(run);
+            }
+        }
+    }
+    Ok(last)
 }
 
 /// Without a backup, rules see the age of the cluster.

@@ -39,8 +39,12 @@ pub async fn approve(
         readers::check_version(context, &internal, record, &version).await?;
     }
     refresh_protection(context, caller, &name, &change).await?;
-    let command = Command::Approval(ApprovalCommand::Approve(name, change));
-    catalog_sync::commit(context, caller, command).await
+    let command = if request.replay.is_empty() {
+        ApprovalCommand::Approve(name, change)
+    } else {
+        ApprovalCommand::ApproveReplayed(name, change, request.replay)
+    };
+    catalog_sync::commit(context, caller, Command::Approval(command)).await
 }
 
 /// Makes sure that the control group knows which of a deployment's aliases are protected, if this change depends on that.

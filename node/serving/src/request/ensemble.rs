@@ -30,4 +30,4 @@ pub(crate) use embeddings::{count_query_vectors, withheld_steps, withhold};
 pub(crate) use entries::{deployment_of, find_deployment, member_entry, member_reports, records};
 pub(crate) use execution::{execute, run_steps};
 pub(crate) use fallback::{has_fallback, predict};
-pub use pinned::{ModelSelection, PinnedDeployment, select_models};
+pub use pinned::{ModelSelection, PinnedDeployment, select_models, select_models_of};

@@ -201,8 +201,36 @@ impl OutputPlan {
     }
 
     /// The version whose inputs include the features that only the outputs read.
-    pub(crate) const fn reader(&self) -> &ModelVersion {
+    pub const fn reader(&self) -> &ModelVersion {
         &self.reader
+    }
+
+    /// The columns of the features and step outputs that the outputs read.
+    pub fn features(&self) -> impl Iterator<Item = &str> {
+        let inputs = self.program.inputs.iter().zip(&self.origins);
+        let features = inputs.filter(|(_, origin)| matches!(origin, Origin::Feature));
+        features.map(|((name, _), _)| self.renamed.get(name).unwrap_or(name).as_str())
+    }
+
+    /// Whether the outputs read results of the model other than the one prediction per row that is logged.
+    pub fn reads_all_scores(&self) -> bool {
+        let is_further =
+            |it: &Origin| matches!(it, Origin::Score(_) | Origin::Column(_) | Origin::PredictedClass);
+        self.origins.iter().any(is_further)
+    }
+
+    /// The values of the outputs. `names` are those of the classes or targets, and `column` finds each of [`Self::features`].
+    pub fn evaluate<'a>(
+        &self,
+        (scores, names): (&ModelScores, &[String]),
+        column: &dyn Fn(&str) -> Option<&'a [Value]>,
+        times: &[Timestamp],
+    ) -> Result<OutputValues, Failure> {
+        let feature = |name: &str| {
+            let name = self.renamed.get(name).map_or(name, String::as_str);
+            column(name).ok_or_else(|| missing(name))
+        };
+        evaluate(&self.program, &self.origins, (scores, names), feature, times)
     }
 
     /// Adds the outputs to a prediction. `plan` is that of the features, unless the request supplied them.

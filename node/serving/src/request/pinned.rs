@@ -13,7 +13,7 @@ use covey_runtime::context::Context;
 use covey_runtime::error::Failure;
 use covey_state::Rejection;
 use covey_state::registry::{ModelVersion, VersionId};
-use covey_state::serving::deployment::{DefaultService, Deployment, Target};
+use covey_state::serving::deployment::{DefaultService, Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::Member;
 use futures::future::BoxFuture;
 use tokio::time::Instant;
@@ -36,11 +36,9 @@ pub struct PinnedVersion(Arc<LoadedVersion>, Option<OutputPlan>);
 pub(crate) async fn version_of(
     context: &Context,
     caller: &Caller,
-    deployment: &str,
+    record: &DeploymentRecord,
 ) -> Result<(VersionId, Option<DefaultService>), Failure> {
     let catalog = context.control.current();
-    let record = catalog.deployments.get(deployment);
-    let record = record.ok_or_else(|| context.control.missing("deployment", deployment))?;
     let spec = record.effective_spec();
     let service = default_service::of(&catalog, record);
     if let Some(ensemble) = &spec.ensemble
@@ -48,7 +46,7 @@ pub(crate) async fn version_of(
     {
         return Err(Failure::Rejected(Rejection::WrongState {
             kind: "deployment".to_owned(),
-            name: deployment.to_owned(),
+            name: spec.name.clone(),
             state: "served by several models, but a job can use only one".to_owned(),
             hint: "predict without a job, or use a deployment with a single model".to_owned(),
         }));

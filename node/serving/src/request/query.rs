@@ -165,7 +165,8 @@ impl PredictQuery {
     }
 
     /// A copy of the request that also returns the features.
-    pub(crate) fn with_features(&self) -> Self {
+    #[must_use]
+    pub fn with_features(&self) -> Self {
         Self {
             return_features: true,
             ..self.clone()

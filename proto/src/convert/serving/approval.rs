@@ -51,6 +51,7 @@ impl From<ChangeApproval> for v1::DeploymentApproval {
         Self {
             by: approval.by,
             change: Some(approval.change.into()),
+            replay: approval.replay.unwrap_or_default(),
         }
     }
 }

@@ -28,6 +28,7 @@ _NAMES: dict[str, dict[str, str]] = {
     "Namespace": {"namespace": "name"},
     "Pipeline": {"pipeline": "name"},
     "Project": {"project": "name"},
+    "Replayed": {"job": "job"},
     "Role": {"role": "name"},
     "RoleBinding": {"role_binding": "name"},
     "Share": {"share": "name"},

@@ -21,7 +21,19 @@ from .catalog import (
     Selection,
     Source,
 )
-from .data import Dataset, Gate, Grid, NegativeSampling, Pipeline, Predict, Schedule, Search, Spine, Training
+from .data import (
+    Dataset,
+    Gate,
+    Grid,
+    NegativeSampling,
+    Pipeline,
+    Predict,
+    Replay,
+    Schedule,
+    Search,
+    Spine,
+    Training,
+)
 from .event_roles import EventRoles, Known
 from .labels import LabelPolicy, Quality
 from .monitor import DriftReference, Monitor
@@ -98,6 +110,7 @@ __all__ = [
     "Project",
     "Quality",
     "Quota",
+    "Replay",
     "Retrieval",
     "Role",
     "RoleBinding",

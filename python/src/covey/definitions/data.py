@@ -298,8 +298,21 @@ class Predict(Normalized):
 
 
 @dataclass(frozen=True)
+class Replay(Normalized):
+    """A replay of a deployment's `last` decisions with today's data."""
+
+    deployment: DeploymentName
+    last: Duration = field(kw_only=True)
+
+    def wire(self) -> monitoring.Pipeline.Replay:
+        """Converts this definition to its protobuf message."""
+        last = duration_micros("last", self.last)
+        return monitoring.Pipeline.Replay(deployment=self.deployment, last_micros=last)
+
+
+@dataclass(frozen=True)
 class Pipeline(Normalized):
-    """Retraining that is gated against the champion or, with `predict`, a batch prediction into a view.
+    """Retraining that is gated against the champion, a batch prediction (`predict`), or a `replay`.
 
     Retraining needs `model`, `alias`, `dataset`, `algorithm`, `holdout`, `gate` and `cooldown`.
     """
@@ -324,15 +337,17 @@ class Pipeline(Normalized):
     skip_faults: bool = False
     deployment: DeploymentName | None = None
     champion_features: bool = False
+    replay: Replay | None = None
 
     def wire(self) -> monitoring.Pipeline:
         """Converts this definition to its protobuf message."""
         for name in ("model", "alias", "dataset", "algorithm", "holdout", "gate", "cooldown"):
-            if self.predict is None and getattr(self, name) is None:
+            if self.predict is None and self.replay is None and getattr(self, name) is None:
                 raise InvalidError(f"pipeline `{self.name}` has no `{name}`", "set it, or set `predict`")
         return monitoring.Pipeline(
             name=self.name,
             predict=self.predict.wire() if self.predict else None,
+            replay=self.replay.wire() if self.replay else None,
             paused=self.paused,
             skip_faults=self.skip_faults,
             deployment=self.deployment or "",

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, TypeAlias, get_args
 
+from ..calls.references import JobName
 from ..definitions import Deployment
 from ..errors import InvalidError
 from ..frame import Frame
@@ -17,7 +18,7 @@ Action: TypeAlias = Literal["delete", "rollback", "resume", "promote", "promote_
 
 
 def approve_deployment(
-    deployment: Deployment | str, action: Action | None = None, *, to: int | None = None
+    deployment: Deployment | str, action: Action | None = None, *, to: int | None = None, replay: JobName = ""
 ) -> Plan[None]:
     """Approves one change of a protected deployment for another user to make, replacing any earlier approval.
 
@@ -26,6 +27,7 @@ def approve_deployment(
         action: `delete` approves `Client.delete`, `rollback` approves `Client.rollback`, and the others
             approve that action of `Client.rollout`.
         to: The model version of a rollback, instead of the previous one.
+        replay: A finished replay of this change, or its job, which the approval links to.
     """
     check_version(to)
     if isinstance(deployment, Deployment) == (action is not None):
@@ -43,7 +45,7 @@ def approve_deployment(
         name, change = deployment, serving.DeploymentChange(roll_back_to=to or 0)
     else:
         name, change = deployment, serving.DeploymentChange(order=f"ORDER_{action}".upper())
-    request = serving.ApproveDeploymentRequest(name=name, change=change)
+    request = serving.ApproveDeploymentRequest(name=name, change=change, replay=replay)
     yield from effects.call(api.APPROVE_DEPLOYMENT, request)
 
 
@@ -51,7 +53,8 @@ def deployment_approvals() -> Plan[Frame]:
     """Lists the pending approvals of deployment changes.
 
     `action` is `apply` or an action of `Client.approve_deployment`. `version` is the version to roll back to,
-    or the one that an approved definition pins.
+    or the one that an approved definition pins. `Client.get("deployment", NAME)` has the whole `approval`,
+    with its `replay`.
     """
     reply = yield from effects.call(api.LIST_DEPLOYMENTS, serving.ListDeploymentsRequest())
     records = [

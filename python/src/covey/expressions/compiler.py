@@ -18,7 +18,18 @@ from .columns import Field, Lookup, Neighbors
 from .computed import Computed, computed_name
 from .declaring import Catalog, extend
 from .elements import each
-from .expression import Constant, Expression, Operation, Variable, horizon, prediction, reasons, walk
+from .expression import (
+    Constant,
+    Expression,
+    Operation,
+    Variable,
+    decision,
+    horizon,
+    prediction,
+    reasons,
+    threshold,
+    walk,
+)
 from .grouping import Group, Lag, Window
 from .names import digest, object_name, quoted, stored_name
 
@@ -254,6 +265,10 @@ class Compiler:
         if isinstance(node, Variable):
             if node.column in (prediction.column, reasons.column):
                 raise InvalidError(f"`{node}` is not known here", "use it in the `outputs` of `deploy`")
+            if node.column == threshold.column:
+                raise InvalidError(f"`{node}` is not known here", "use it in `replay`, with `thresholds`")
+            if node.column == decision.column:
+                raise InvalidError(f"`{node}` is not known here", "use it in the `cost` of `replay`")
             if not target.grid:
                 raise InvalidError(f"`{node}` exists only in forecasts", "use `by(KEY).training_set`")
         elif node.events.name != events.name:

@@ -69,7 +69,7 @@ def declare(
         catalog = _after_backfills(client, views)
         for remaining in reversed(range(_ATTEMPTS_MAX)):
             try:
-                apply(client, _changes(catalog, entities, views, service), atomic=True)
+                apply(client, changes_for(catalog, entities, views, service), atomic=True)
                 break
             except (InvalidError, StateError, ConflictError):
                 # Another client may have added a feature, which its service keeps us from dropping.
@@ -159,12 +159,13 @@ def _marked_copies(catalog: Catalog, views: Sequence[features.FeatureView]) -> l
     return copies
 
 
-def _changes(
+def changes_for(
     catalog: Catalog,
     entities: Sequence[features.Entity],
     views: Sequence[features.FeatureView],
     service: features.FeatureService,
 ) -> list[wire.Definition]:
+    """The definitions that differ from the catalog, once its views have what a service needs."""
     changes = []
     for entity in entities:
         merged = deepcopy(catalog.entities.get(entity.name, entity))

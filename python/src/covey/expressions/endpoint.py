@@ -3,14 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
 from ..calls import checked
 from ..definitions import Gate
+from ..deployments import replays
 from ..deployments.recommending import Recommendations
+from ..deployments.replayed import Replayed
 from ..deployments.rollouts import find_deployment
 from ..deployments.serving import Predictions
 from ..errors import InvalidError, StateError
@@ -18,8 +20,10 @@ from ..frame import Frame
 from ..observability.labeling import Labelled
 from ..offline import datasets
 from ..offline.pipelines import runs_of
+from ..presentation.progress import ProgressCallback
 from ..registry.versions import find_version
 from ..transport import api, effects
+from ..values.arguments import Names, names
 from ..values.calendars import local_timestamp
 from ..values.durations import Duration, Timestamp
 from ..wire import definitions_pb2 as wire
@@ -31,6 +35,7 @@ from . import (
     forecasts,
     labeling,
     loop,
+    replaying,
     reports,
     retraining,
     scoring,
@@ -168,6 +173,59 @@ class Endpoint:
             loop.follow(self.client, self.name, result.candidate.version)
         return result
 
+    @checked
+    def replay(
+        self,
+        *,
+        rules: Mapping[str, Expression | None] | None = None,
+        outputs: Mapping[str, Expression | None] | None = None,
+        version: int | FittedModel | None = None,
+        data: replays.Data = "then",
+        last: Duration | None = None,
+        since: Timestamp | None = None,
+        until: Timestamp | None = None,
+        decision: str | None = None,
+        cost: Expression | str | None = None,
+        thresholds: Sequence[float] = (),
+        segments: Expression | str | Sequence[Expression | str] = (),
+        observed: Names = None,
+        all_rows: bool = False,
+        progress: bool | ProgressCallback = True,
+    ) -> Replayed:
+        """Makes the logged decisions again, and reports those that change. Nothing is deployed.
+
+        Args:
+            rules: Conditions by reason code. Each replaces the rule of its code or is added, and `None`
+                removes it. New features are computed as of each decision.
+            outputs: Expressions by output name, which are merged like `rules`.
+            version: The proposed version of the model, by its number or as `train` returns it.
+            data: `then` uses what was known at each decision. `now` also uses the events that have arrived
+                late, or were corrected since.
+            last: The event time before now to replay. Without a period, the whole log is replayed.
+            since: The earliest event time, instead of `last`.
+            until: The exclusive end of the event times.
+            decision: The output to compare. Defaults to `decision`, or else the last string or boolean
+                output, the reason codes, or the prediction.
+            cost: The cost of one decision, which can also read `covey.decision` and the label column.
+            thresholds: Values for `covey.threshold` in `rules` and `outputs`. All are in `sweep`, and the
+                first is reported in full.
+            segments: The columns or features to count changes by. Defaults to string and boolean features.
+            observed: The decisions whose outcome is observed, such as `approve`. Only those get the
+                endpoint's default label.
+            all_rows: Whether `changes` also has the decisions that do not change.
+            progress: Whether to show progress in a terminal or notebook, or a progress callback.
+        """
+        request = replays.period(data, last, since, until)
+        request.deployment = self.name
+        request.decision = decision or ""
+        request.thresholds.extend(thresholds)
+        request.observed.extend(names("observed", observed))
+        request.all_rows = all_rows
+        columns = [segments] if isinstance(segments, (str, Expression)) else segments
+        number = self._own_version(version) if isinstance(version, FittedModel) else version
+        proposal = replaying.Proposal(rules or {}, outputs or {}, cost, columns, number)
+        return replaying.replay(self, request, proposal, progress)
+
     def runs(self) -> Frame:
         """The runs of the pipelines that retrain this endpoint, newest first, each with its `reason`."""
         spec = self.deployment().spec
@@ -290,6 +348,13 @@ class Endpoint:
     def remember(self, model: FittedModel) -> None:
         """Keeps a version's features, which later training sets replace in the service."""
         self._features[model.version] = model.data.compiled
+
+    def _own_version(self, model: FittedModel) -> int:
+        served = self.deployment().spec.model
+        if model.model != served:
+            reason = f"`version` is of model `{model.model}`, and `{self.name}` serves `{served}`"
+            raise InvalidError(reason, "train it with the name of that model")
+        return model.version
 
     def _grid(self) -> features_pb2.Spine.GridSpine:
         return self.training_set().spec.spine.grid

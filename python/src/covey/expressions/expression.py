@@ -491,6 +491,8 @@ reasons = Variable("reasons", "list(string)", "covey.reasons", "reasons")
 horizon = Variable("horizon", "int64", "covey.horizon", "horizon")
 target_time = Variable("target_time", "timestamp", "covey.target_time", "target_time")
 target_date = Variable("target_date", "int64", "covey.target_date", "target_date")
+threshold = Variable("threshold", "float64", "covey.threshold", "threshold")
+decision = Variable("decision", "string", "covey.decision", "decision")
 
 
 def when(condition: Expression, then: Operand, otherwise: Operand | None) -> Expression:

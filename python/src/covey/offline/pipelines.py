@@ -75,7 +75,9 @@ def runs_of(names: list[str]) -> Plan[Frame]:
 def wait_for_pipeline(
     name: PipelineName, number: int | None = None, *, timeout: float | Duration | None = None
 ) -> Plan[Record]:
-    """Waits until a run's `stage` is `promoted`, `kept` or `written`. Raises `StateError` if it fails.
+    """Waits until a run's `stage` is `promoted`, `kept`, `written` or `replayed`.
+
+    Raises `StateError` if the run fails.
 
     After a comparison with the champion, the run's `comparison` has the gate's `outcome` (`pass`, `fail` or
     `insufficient`), its `reason`, and the `lower` and `upper` confidence bounds of the improvement.
@@ -93,7 +95,7 @@ def wait_for_pipeline(
     deadline = time.monotonic() + (math.inf if timeout is None else duration_seconds("timeout", timeout))
     run = yield from _find_run(name, number)
     subject = f"run {run.number} of pipeline `{name}`"
-    while run.stage not in ("promoted", "kept", "written", "failed"):
+    while run.stage not in ("promoted", "kept", "written", "replayed", "failed"):
         if time.monotonic() > deadline:
             reason = f"the wait timed out; {subject} is in stage `{run.stage}`"
             raise DeadlineError(reason, "the run continues; call `Client.wait_for_pipeline` again")

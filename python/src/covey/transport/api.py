@@ -9,6 +9,7 @@ from ..wire import features_pb2 as features
 from ..wire import monitoring_pb2 as monitoring
 from ..wire import projects_pb2 as projects
 from ..wire import registry_pb2 as registry
+from ..wire import replay_pb2 as replay
 from ..wire import serving_pb2 as serving
 from ..wire import sources_pb2 as sources
 from ..wire import training_pb2 as training
@@ -105,6 +106,8 @@ GET_JOB = method("Training/GetJob", training.Job)
 LIST_JOBS = method("Training/ListJobs", training.ListJobsReply)
 CANCEL_JOB = method("Training/CancelJob", training.Job)
 GET_JOB_LOG = method("Training/GetJobLog", training.JobLog)
+SUBMIT_REPLAY = method("Training/SubmitReplay", training.Job)
+GET_REPLAY = method("Training/GetReplay", replay.GetReplayReply)
 
 APPLY_DEPLOYMENT = method("Serving/ApplyDeployment", serving.Deployment)
 LIST_DEPLOYMENTS = method("Serving/ListDeployments", serving.ListDeploymentsReply)

@@ -37,7 +37,7 @@ _LEVELS = {
     **dict.fromkeys(("service", "plainservice", "live", "graded", "plain", "ranker"), SCHEMA),
     **dict.fromkeys(("dataset", "gradedset", "plainset", "logset", "imported", "registered"), OBJECT),
     **dict.fromkeys(("training", "gradedjob", "batch", "custom", "pipeline", "source"), OBJECT),
-    **dict.fromkeys(("rule", "experiment"), OBJECT),
+    **dict.fromkeys(("rule", "experiment", "replay", "gradedreplay"), OBJECT),
     # A monitor is visible with its deployment, which `predict` allows describing.
     **dict.fromkeys(("monitor", "gradedmonitor"), SCHEMA),
 }
@@ -273,6 +273,8 @@ def _serve(p: Project, client: covey.Client) -> None:
 
 def _predict_in_batches(p: Project, client: covey.Client) -> None:
     client.predict_all(p["live"], dataset=p["dataset"], job=p["batch"])
+    client.replay(p["live"], all_rows=True, job=p["replay"])
+    client.replay(p["graded"], all_rows=True, job=p["gradedreplay"])
     predict = covey.Predict(p["plain"], entities=p["profiles"], into=p["scores"])
     client.apply(covey.Pipeline(name=p["pipeline"], predict=predict, cooldown="30d"))
     client.start_pipeline(p["pipeline"], reason=p.text(OBJECT, "reason"))

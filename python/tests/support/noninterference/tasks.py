@@ -45,6 +45,16 @@ def run_job(a: Actor, key: str, by: Collection[str], **spec: object) -> None:
             a.call("Registry/DownloadArtifact", by, artifact=file)
 
 
+def replay(a: Actor, key: str, by: Collection[str], **request: object) -> None:
+    name = a.new(key, by)
+    if a.call("Training/SubmitReplay", by, id=name, all_rows=True, **request):
+        job = a.root.call("Training/WatchJob", {"id": name})
+        a.require(by, succeeded=job["state"] == "JOB_STATE_SUCCEEDED", outcome=job.get("reason"))
+        for file in job.get("output", []):
+            a.call("Registry/DownloadArtifact", NONE, artifact=file)
+    a.call("Training/GetReplay", by, id=name, limit=100)
+
+
 def train(a: Actor, key: str, by: Collection[str], **spec: object) -> None:
     model = a.new(key, by)
     run_job(a, key, by, model=model, **spec)

@@ -84,5 +84,5 @@ PROGRESS = {
 }
 
 # These return a job whose progress depends on timing, so only these of its fields are compared there.
-JOB_CHANGES = {"covey.v1.Training/SubmitJob", "covey.v1.Training/CancelJob"}
+JOB_CHANGES = {"covey.v1.Training/SubmitJob", "covey.v1.Training/SubmitReplay", "covey.v1.Training/CancelJob"}
 JOB_FIELDS = {"Job.id", "Job.spec", "Job.warnings"}

@@ -41,7 +41,9 @@ const EXCLUDED_MAX: usize = 10_000;
 pub(crate) fn put(draft: &mut Draft<'_>, pipeline: &Pipeline) -> PlanResult {
     draft.cluster()?;
     check(pipeline, draft.version)?;
-    if let Some(predict) = &pipeline.predict {
+    if let Some(predict) = &pipeline.predict
+        && !pipeline.is_replay()
+    {
         predict::check_views(draft, predict)?;
     }
     let key = Key::Pipeline(pipeline.name.clone());

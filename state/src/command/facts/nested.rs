@@ -333,10 +333,14 @@ pub(super) fn approval(command: &ApprovalCommand) -> Facts<'_> {
     let effect = match command {
         ApprovalCommand::Publish { model: _, alias: _, is_protected: _ } => INTERNAL,
         ApprovalCommand::Approve(name, change) => Some(alter("approve deployment").on(Deployment, name).detail(change.summary())),
+        ApprovalCommand::ApproveReplayed(name, change, job) =>
+            Some(alter("approve deployment").on(Deployment, name).detail(format!("{}, after replay {job}", change.summary()))),
     };
     let version = match command {
         ApprovalCommand::Approve(_, DeploymentChange::Apply(spec)) => spec.required_version().max(Approvals.since()),
         ApprovalCommand::Approve(..) | ApprovalCommand::Publish { .. } => Approvals.since(),
+        ApprovalCommand::ApproveReplayed(_, DeploymentChange::Apply(spec), _) => spec.required_version().max(Replays.since()),
+        ApprovalCommand::ApproveReplayed(..) => Replays.since(),
     };
     facts(version, effect, Nothing)
 }
@@ -351,6 +355,7 @@ pub(super) fn alert(command: &AlertCommand) -> Facts<'_> {
                 (AlertDetails, *watch > AlertSignal::Settings || quality.is_some() || !labels.is_empty()),
                 (Owners, *watch == AlertSignal::Owner),
                 (EstimatedQuality, *watch == AlertSignal::EstimatedQuality),
+                (Replays, *watch == AlertSignal::Replay),
             ]);
             facts(version, on("apply alert rule", name), Definitions(vec![Definition::named("name", name)]))
         }

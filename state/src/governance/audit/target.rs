@@ -28,7 +28,9 @@ pub fn target_key(command: &Command, output: &CommandOutput) -> Option<Key> {
         Command::PutDeployment(deployment) => Key::Deployment(deployment.name.clone()),
         Command::PlaceDeployment { name, .. } => Key::Deployment(name.clone()),
         Command::Rollout(name, _) | Command::Scale(name, _) => Key::Deployment(name.clone()),
-        Command::Approval(ApprovalCommand::Approve(name, _)) => Key::Deployment(name.clone()),
+        Command::Approval(ApprovalCommand::Approve(name, _) | ApprovalCommand::ApproveReplayed(name, ..)) => {
+            Key::Deployment(name.clone())
+        }
         Command::PutMonitor(monitor) => Key::Monitor(monitor.name.clone()),
         Command::PutPipeline(pipeline) => Key::Pipeline(pipeline.name.clone()),
         Command::Remove(kind, name) => removed_key(*kind, name.clone()),

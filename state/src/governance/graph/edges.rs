@@ -114,10 +114,11 @@ impl Dependent for VersionSpec {
 
 impl Dependent for PredictInput {
     fn edges(&self) -> Vec<Edge> {
-        vec![match self {
-            Self::Entities(view) => Edge::new(Read, VIEW, view),
-            Self::Grid(dataset) => Edge::new(Read, DATASET, dataset),
-        }]
+        match self {
+            Self::Entities(view) => vec![Edge::new(Read, VIEW, view)],
+            Self::Grid(dataset) => vec![Edge::new(Read, DATASET, dataset)],
+            Self::Replay(_) => Vec::new(),
+        }
     }
 }
 
@@ -132,6 +133,10 @@ impl Dependent for JobSpec {
             edges.push(Edge::new(Predict, DEPLOYMENT, &batch.deployment));
             edges.push(Edge::lineage(Kind::Model.at(&self.model, batch.version)));
             edges.extend(batch.input.iter().flat_map(Dependent::edges));
+            if let Some(replay) = &batch.replay {
+                edges.push(Edge::new(Read, DEPLOYMENT, &batch.deployment));
+                edges.extend(replay.views.iter().map(|view| Edge::new(Read, VIEW, view)));
+            }
         } else {
             edges.push(Edge::new(Write, MODEL, &self.model));
             if self.alias.is_some() {
@@ -155,6 +160,9 @@ impl Dependent for Pipeline {
             edges.push(Edge::new(Predict, DEPLOYMENT, &predict.deployment));
             edges.extend(predict.input.edges());
             edges.push(Edge::new(Write, VIEW, &predict.into));
+            if self.is_replay() {
+                edges.push(Edge::new(Read, DEPLOYMENT, &predict.deployment));
+            }
         }
         named(edges)
     }
@@ -166,7 +174,7 @@ impl Pipeline {
         match self.predict.as_ref().map(|predict| &predict.input) {
             None => Some(&self.dataset),
             Some(PredictInput::Grid(dataset)) => Some(dataset),
-            Some(PredictInput::Entities(_)) => None,
+            Some(PredictInput::Entities(_) | PredictInput::Replay(_)) => None,
         }
     }
 

@@ -76,7 +76,9 @@ impl Flow {
             return through(&job, inputs, vec![model]);
         };
         inputs.extend([Kind::Deployment.named(&batch.deployment), model]);
-        inputs.extend(batch.input.as_ref().map(predict_input));
+        inputs.extend(batch.input.as_ref().and_then(predict_input));
+        let replayed = batch.replay.iter().flat_map(|it| &it.views);
+        inputs.extend(replayed.map(|view| Kind::View.named(view)));
         through(&job, inputs, Vec::new())
     }
 
@@ -131,13 +133,11 @@ fn of_deployment(record: &DeploymentRecord) -> Vec<Flow> {
 
 fn of_pipeline(pipeline: &Pipeline) -> Vec<Flow> {
     let (inputs, output) = match &pipeline.predict {
-        Some(predict) => (
-            vec![
-                predict_input(&predict.input),
-                Kind::Deployment.named(&predict.deployment),
-            ],
-            Kind::View.named(&predict.into),
-        ),
+        Some(predict) => {
+            let mut inputs = Vec::from_iter(predict_input(&predict.input));
+            inputs.push(Kind::Deployment.named(&predict.deployment));
+            (inputs, Kind::View.named(&predict.into))
+        }
         None => (
             vec![
                 Kind::Dataset.named(&pipeline.dataset),
@@ -149,9 +149,10 @@ fn of_pipeline(pipeline: &Pipeline) -> Vec<Flow> {
     through(&Kind::Pipeline.named(&pipeline.name), inputs, vec![output])
 }
 
-fn predict_input(input: &PredictInput) -> Vertex {
+fn predict_input(input: &PredictInput) -> Option<Vertex> {
     match input {
-        PredictInput::Entities(view) => Kind::View.named(view),
-        PredictInput::Grid(dataset) => Kind::Dataset.named(dataset),
+        PredictInput::Entities(view) => Some(Kind::View.named(view)),
+        PredictInput::Grid(dataset) => Some(Kind::Dataset.named(dataset)),
+        PredictInput::Replay(_) => None,
     }
 }

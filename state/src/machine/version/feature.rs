@@ -229,5 +229,7 @@ features! {
         LeaderMaintenance,
         /// Computed columns and join keys, windows by row count, decayed aggregates, and list and JSON functions.
         ComputedFeatures,
+        /// Replays of logged decisions, their pipelines and alert rules, and approvals that name one.
+        Replays,
     }
 }

@@ -20,11 +20,12 @@ use crate::dataset::inputs::Build;
 
 /// What a prediction has logged of a feature.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Origin {
+pub enum Origin {
     /// Its value, in the column with this name.
     Logged(String),
     /// A value with its name, but possibly with another definition.
     Redefined,
+    /// Nothing.
     Absent,
 }
 
@@ -93,7 +94,8 @@ impl Matcher {
     }
 }
 
-fn by_fingerprint(
+/// The origin of each feature of a plan that has the fingerprints `wanted`, in rows that were served with the `logged` definitions.
+pub fn by_fingerprint(
     plan: &ServicePlan,
     wanted: &[Fingerprint],
     rows: &ServedRows,

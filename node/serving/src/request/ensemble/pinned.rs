@@ -12,10 +12,11 @@ use covey_registry::scorer::ModelScores;
 use covey_registry::{inputs, registry};
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
+use covey_runtime::control::ControlState;
 use covey_runtime::error::Failure;
 use covey_runtime::rows::TableRows;
 use covey_state::registry::{ModelVersion, VersionId, embedding};
-use covey_state::serving::deployment::{DefaultService, Deployment, Target};
+use covey_state::serving::deployment::{DefaultService, Deployment, DeploymentRecord, Target};
 use covey_state::serving::ensemble::{Ensemble, EnsembleStrategy, Member};
 use covey_state::serving::outputs::OutputColumn;
 use covey_state::{ClusterFeature, Value};
@@ -80,10 +81,22 @@ pub fn select_models<'a>(
         let catalog = context.control.current();
         let record = catalog.deployments.get(name);
         let record = record.ok_or_else(|| context.control.missing("deployment", name))?;
+        select_models_of(context, caller, record).await
+    })
+}
+
+/// Like [`select_models`], for a deployment that need not be stored.
+pub fn select_models_of<'a>(
+    context: &'a Context,
+    caller: &'a Caller,
+    record: &'a DeploymentRecord,
+) -> BoxFuture<'a, Result<ModelSelection, Failure>> {
+    Box::pin(async move {
+        let catalog = context.control.current();
         let spec = record.effective_spec();
         let is_ensemble = spec.ensemble.as_ref().is_some_and(|it| !it.members().is_empty());
         if !is_ensemble || catalog.version().lacks(ClusterFeature::Revisions) {
-            let (primary, service) = version_of(context, caller, name).await?;
+            let (primary, service) = version_of(context, caller, record).await?;
             let deployment = (!spec.outputs.is_empty()).then(|| Box::new(spec));
             return Ok(ModelSelection {
                 primary,
@@ -174,6 +187,22 @@ impl PinnedDeployment {
         let mut columns = model_columns(self.version().spec.columns());
         columns.extend_from_slice(plan.map(OutputPlan::columns).unwrap_or_default());
         columns
+    }
+
+    /// Checks other outputs against these models, which must have been loaded without any.
+    pub fn plan_outputs(&self, catalog: &ControlState, spec: &Deployment) -> Result<OutputPlan, Failure> {
+        let results = match &self.0 {
+            Models::Single(single) => ModelResults::new(spec, [single.model()]),
+            Models::Ensemble(ensemble) => {
+                ModelResults::new(spec, ensemble.members.iter().map(|it| &it.model))
+            }
+        };
+        OutputPlan::new(catalog, spec, self.version(), &results)
+    }
+
+    /// Whether it has several models. Their predictions then have the features with the step outputs, if those are requested.
+    pub const fn is_ensemble(&self) -> bool {
+        matches!(self.0, Models::Ensemble(_))
     }
 
     /// Like [`PinnedVersion::predict`].
@@ -314,6 +343,7 @@ impl PinnedEnsemble {
             let read = (read.plan.as_deref(), &features);
             outputs.apply(context, caller, request, read, &mut prediction)?;
         }
+        prediction.features = query.return_features.then_some(features);
         Ok(prediction)
     }
 

@@ -24,6 +24,7 @@ SCENARIOS: Scenarios = [
     serving.recommend,
     serving.roll_out,
     serving.read_logs,
+    serving.replay,
     protocols.use_flight,
     protocols.use_inference,
     protocols.use_feast_and_mlflow,

@@ -93,3 +93,30 @@ def read_logs(a: Actor) -> None:
     rule = {"name": a.new("rule", MANAGERS), "watch": "drift", "of": a["ranker"], "repeat_micros": HOUR}
     a.call("Alerting/ApplyAlertRule", MANAGERS, rule=rule)
     a.call("Alerting/SilenceAlertRule", MANAGERS, name=a["rule"], until_micros=1)
+
+
+def replay(a: Actor) -> None:
+    def flags(condition: str) -> list[dict[str, object]]:
+        return [{"name": "flags", "rules": [{"code": "high", "when": condition}]}]
+
+    settings = {"version": 1, "log_predictions": True, "outputs": flags("pages > 1")}
+    tasks.deploy(a, "replayed", ENGINEERS, model=a["boosted"], **settings)
+    name = a["replayed"]
+    ids = [f"{a.member.name}_{card}" for card in CARDS]
+    a.call("Serving/Predict", APPLICATIONS, **prediction(name, ids=ids))
+    tasks.replay(a, "aged", SCIENTISTS, deployment=name, outputs=flags("cards__age > 2"), cost="pages")
+    tasks.replay(a, "today", SCIENTISTS, deployment=name, current_data=True)
+    secret = {
+        "rule": {"deployment": name, "outputs": flags("cards__salary > 35000")},
+        "cost": {"deployment": name, "cost": "cards__salary"},
+        "segment": {"deployment": name, "outputs": flags("pages > 0"), "segments": ["cards__email"]},
+        "output": {"deployment": a["live"], "current_data": True},
+    }
+    for key, request in secret.items():
+        tasks.replay(a, f"masked_{key}", NONE, **request)
+        admins = f"{a.member.name}_admins_{key}"
+        a.root.call("Training/SubmitReplay", {"id": admins, "all_rows": True, **request})
+        job = a.root.call("Training/WatchJob", {"id": admins})
+        a.call("Training/GetJob", VIEWERS, id=admins)
+        a.call("Training/GetReplay", NONE, id=admins, limit=100)
+        a.call("Registry/DownloadArtifact", NONE, artifact=job["output"][0])

@@ -26,9 +26,11 @@ pub(super) fn check(
     ensure(batch.version > 0, "batch.version", || {
         "versions count from 1".to_owned()
     })?;
-    ensure(!batch.file.is_empty(), "batch.file", || {
-        "a batch prediction needs a file of rows".to_owned()
-    })?;
+    ensure(
+        !batch.file.is_empty() || batch.replay.is_some(),
+        "batch.file",
+        || "a batch prediction needs a file of rows".to_owned(),
+    )?;
     check_limit(batch.file.len(), FILE_PARTS_MAX, "parts of a file")?;
     for (position, part) in batch.file.iter().enumerate() {
         check_artifact(&format!("batch.file[{position}]"), part)?;

@@ -17,10 +17,15 @@ pub(super) fn check(
     version: ClusterVersion,
 ) -> Result<(), Rejection> {
     check_object_name(version, "predict.deployment", &predict.deployment)?;
-    check_object_name(version, "predict.into", &predict.into)?;
+    if !pipeline.is_replay() {
+        check_object_name(version, "predict.into", &predict.into)?;
+    }
     match &predict.input {
         PredictInput::Entities(view) => check_object_name(version, "predict.entities", view)?,
         PredictInput::Grid(dataset) => check_object_name(version, "predict.grid", dataset)?,
+        PredictInput::Replay(last) => ensure(*last > 0, "replay.last", || {
+            format!("{last} is not a duration above zero")
+        })?,
     }
     let unset = [
         ("model", pipeline.model.is_empty()),
@@ -46,9 +51,10 @@ pub(super) fn check(
         ("deployment", pipeline.deployment.is_none()),
         ("champion_features", !pipeline.champion_features),
     ];
+    let kind = if pipeline.is_replay() { "replay" } else { "predict" };
     unset.into_iter().try_for_each(|(field, is_unset)| {
         ensure(is_unset, field, || {
-            "a pipeline with `predict` does not train; remove this field, or declare two pipelines".to_owned()
+            format!("a pipeline with `{kind}` does not train; remove this field, or declare two pipelines")
         })
     })
 }
@@ -71,6 +77,7 @@ pub(super) fn check_views(draft: &Draft<'_>, predict: &Predict) -> Result<(), Pl
                 )
             },
         )?,
+        PredictInput::Replay(_) => {}
         PredictInput::Entities(source) => {
             let view: InstalledView = draft.require(&Key::View(source.clone()), "feature view", source)?;
             for key in &into.join_keys {

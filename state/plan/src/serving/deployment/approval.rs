@@ -7,7 +7,7 @@ use covey_state::command::Command;
 use covey_state::key::Key;
 use covey_state::machine::output::CommandOutput;
 use covey_state::machine::state_reader::Fault;
-use covey_state::machine::validation::{ensure, wrong_state};
+use covey_state::machine::validation::{check_token, ensure, wrong_state};
 use covey_state::record::Record;
 use covey_state::serving::approval::{ApprovalCommand, ChangeApproval, DeploymentChange};
 use covey_state::serving::checks::check_deployment;
@@ -33,11 +33,20 @@ pub(crate) fn decide(draft: &mut Draft<'_>, command: &ApprovalCommand) -> PlanRe
             }
             Ok(CommandOutput::Done)
         }
-        ApprovalCommand::Approve(name, change) => approve(draft, name, change),
+        ApprovalCommand::Approve(name, change) => approve(draft, name, change, None),
+        ApprovalCommand::ApproveReplayed(name, change, job) => {
+            check_token("replay", job)?;
+            approve(draft, name, change, Some(job.clone()))
+        }
     }
 }
 
-fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> PlanResult {
+fn approve(
+    draft: &mut Draft<'_>,
+    name: &str,
+    change: &DeploymentChange,
+    replay: Option<String>,
+) -> PlanResult {
     let key = Key::Deployment(name.to_owned());
     let mut record: DeploymentRecord = draft.require(&key, "deployment", name)?;
     if protected_alias(draft, &record)?.is_none() {
@@ -66,6 +75,7 @@ fn approve(draft: &mut Draft<'_>, name: &str, change: &DeploymentChange) -> Plan
         basis: record.approval_basis(&change),
         change,
         service_revision,
+        replay,
     }));
     draft.put(key, record);
     Ok(CommandOutput::Done)

@@ -42,6 +42,7 @@ pub(crate) fn batch_job() -> JobSpec {
             pinned_deployment: None,
             sources: Vec::new(),
             input: None,
+            replay: None,
             service: None,
             raw: false,
             as_of: Some(RowTime::Column("paid_at".to_owned())),
