@@ -101,6 +101,7 @@ nav:
       - Serving:
           - guides/serve.md
           - guides/decisions.md
+          - guides/replay.md
           - guides/recommendations.md
           - guides/batch-prediction.md
           - guides/rollouts.md
@@ -195,6 +196,7 @@ nav:
       - Serving:
           - reference/deployments.md
           - reference/decisions.md
+          - reference/replay.md
           - reference/retrieval.md
           - reference/rollouts.md
       - Monitoring:

@@ -40,3 +40,7 @@ endpoint.label(live[live.fraud])
 logged = client.prediction_log(endpoint.name, flush=True).to_pandas()
 quality = endpoint.performance(metrics="auc", window="90d")
 print(logged.decision.value_counts(), quality, endpoint.drift(), sep="\n\n")
+
+replayed = endpoint.replay(rules={"VELOCITY": card.count("1h") >= 1}, observed="approve")
+print(replayed.summary)
+print(replayed.changes.to_pandas()[["id", "decision_before", "decision_after", "reasons_after"]])

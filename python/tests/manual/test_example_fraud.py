@@ -28,3 +28,5 @@ def test_decisions_are_logged_with_the_features_of_a_training_set(tmp_path: Path
     assert set(served.decision[live.frozen.to_numpy()]) == {"decline"}
     assert ["ACCOUNT_FROZEN" in it for it in served.reasons] == list(live.frozen)
     assert ["OVER_LIMIT" in it for it in served.reasons] == list(live.amount > live.payment_limit)
+    stricter = served[(served.decision == "approve") & (served.card_id_count_1h >= 1)]
+    assert sorted(script.replayed.changes["id"].to_pylist()) == sorted(stricter.index) != []

@@ -40,6 +40,7 @@ STANDALONE = {
     "docs/guides/forecasting.md": "",
     "docs/guides/import-models.md#python-runtime": "--python-runtime $(command -v python)",
     "docs/guides/recommendations.md": "",
+    "docs/guides/replay.md": "",
     "docs/guides/streams.md": "",
     "docs/guides/vectors.md#vector-features": "",
 }
