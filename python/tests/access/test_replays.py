@@ -54,9 +54,9 @@ def test_a_role_needs_the_log_and_each_view_that_a_new_feature_reads(team):
     assert any(result.job in str(it) for it in team.boss.audit(by="reviewer"))
 
 
-def test_a_masked_column_decides_nothing_and_is_not_shown(team):
-    endpoint = served(team, "masked", pii=["shop", "card"])
-    events, lower = endpoint.events, {"RISK": covey.prediction > 0.2}
+def test_a_masked_column_decides_nothing(team):
+    endpoint = served(team, "masked", pii=["shop"])
+    events = endpoint.events
     own = team.eve.endpoint("masked")
     for options in (
         {"rules": {"TRAVEL": events["shop"] == "travel"}},
@@ -68,11 +68,20 @@ def test_a_masked_column_decides_nothing_and_is_not_shown(team):
             own.replay(**options)
         with pytest.raises(covey.PermissionDeniedError, match="personal data"):
             team.eve.replay_result(endpoint.replay(**options))
-    full = endpoint.replay(rules=lower)
-    assert set(full.changes["card"].to_pylist()) == set(LIVE.card)
-    for result in (own.replay(rules=lower), team.eve.replay_result(full)):
-        assert (result.changed, result.masked) == (full.changed, ["card"])
-        assert "card-" not in str(result.changes.to_pylist())
+
+
+def test_a_column_that_is_marked_later_is_masked_in_an_earlier_result(team):
+    events = team.boss.events("marked_payments", checkout.history(), id="payment", time="ts")
+    model = events.training_set([events["amount"], events["shop"]], label="fraud").train()
+    endpoint = model.deploy("marked", rules={"RISK": covey.prediction > 0.6})
+    checkout.serve(endpoint, LIVE)
+    full = endpoint.replay(rules={"RISK": covey.prediction > 0.2})
+    assert {it["value"] for it in team.eve.replay_result(full).segments} == set(LIVE.shop)
+    team.boss.events("marked_payments", checkout.history(), pii=["shop"])
+    result = team.eve.replay_result(full)
+    assert (result.changed, result.masked, len(result.segments)) == (full.changed, ["shop"], 0)
+    assert not any(shop in str(result.changes.to_pylist()) for shop in LIVE.shop)
+    assert team.eve.get("job", full)["output"] == []
 
 
 def test_an_erased_card_is_in_no_result(team):
