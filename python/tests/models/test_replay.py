@@ -227,4 +227,65 @@ def test_only_observed_decisions_get_the_default_label(endpoint):
     defaulting = checkout.train(events).deploy("defaulting", labels=policy, **decisions)
     responses = defaulting.score(LIVE.drop(columns="fraud")).to_pandas()
     assert defaulting.replay().labeled == 0
-    assert defaulting.replay(observed="approve").labeled == (responses.decision == "approve").sum()
+    result = defaulting.replay(observed="approve")
+    assert (result.labeled, result.warnings) == ((responses.decision == "approve").sum(), [])
+    assert "`aprove`, which no replayed decision was" in defaulting.replay(observed="aprove").summary
+
+
+def test_a_first_rule_changes_only_the_decisions_in_which_it_fires(endpoint):
+    bare = checkout.train(endpoint.events).deploy("bare")
+    bare.score(LIVE.drop(columns="fraud"))
+    large = {"LARGE": endpoint.events["amount"] > 350}
+    for outputs in ({}, {"note": endpoint.events["shop"]}):
+        result = bare.replay(rules=large, outputs=outputs)
+        rows = by_id(result.changes)
+        assert list(rows.index) == list(LIVE.payment[LIVE.amount > 350])
+        assert lists(rows.reasons_before) == [[]] * len(rows)
+        assert result.summary.splitlines()[0].endswith("comparing `reasons`")
+    assert result.warnings == ["output `reasons` is added", "output `note` is added"]
+    assert list(rows.note_after) == list(LIVE.shop[LIVE.amount > 350])
+
+
+def test_a_removed_decision_and_another_changed_output_are_reported(endpoint, served):
+    removed = endpoint.replay(outputs={"decision": None})
+    assert (removed.changed, removed.warnings) == (len(LIVE), ["output `decision` is removed"])
+    other = endpoint.replay(outputs=checkout.outputs(decline_above=0.5), decision="reasons")
+    declined = served.prediction.between(0.5, 0.7, inclusive="right").sum()
+    assert other.changed == 0
+    assert f"output `decision` differs in {declined} of the unchanged decisions" in other.summary
+
+
+def test_the_classes_of_a_multi_class_model_are_named(client):
+    events = client.events("visits", checkout.history(), id="payment", time="ts")
+    first, second = (
+        events.training_set([events[it]], label="shop").train(parameters=checkout.PARAMETERS)
+        for it in ("amount", "card")
+    )
+    requests = LIVE.drop(columns="shop")
+    endpoint = first.deploy("shops")
+    before = endpoint.score(requests, record=True).to_pandas()["class"]
+    rows = by_id(endpoint.replay(version=second).changes)
+    after = second.deploy("other_shops").score(requests).to_pandas()["class"]
+    assert list(rows.index) == list(LIVE.payment[before != after]) != []
+    assert list(rows.predicted_class_before) == list(before[before != after])
+    assert list(rows.predicted_class_after) == list(after[before != after])
+
+
+def test_a_plan_shows_the_other_replays_before_it_fails_for_a_missing_log(client, endpoint, tmp_path):
+    quiet = checkout.train(endpoint.events).deploy("quiet", log_predictions=False).deployment().spec
+    changed = f"kind: Deployment\nname: quiet\nmodel: {quiet.model}\nalias: quiet\nqueue_limit: 7\n---\n"
+    (tmp_path / "plan.yaml").write_text(changed + endpoint.to_yaml().replace("0.6", "0.3"))
+    plan = launcher.run("plan", "-f", tmp_path / "plan.yaml", "--replay", "30d", on=client, code=1)
+    assert "Replay of checkout" in plan.stdout
+    assert "`quiet` has no prediction log" in plan.stderr
+
+
+def test_an_endpoint_that_a_pipeline_replays_is_deleted_whole_or_not_at_all(client, endpoint):
+    watched = checkout.train(endpoint.events).deploy("watched")
+    client.apply(covey.Pipeline("recheck", replay=covey.Replay(watched, last="2d")))
+    with pytest.raises(covey.StateError, match="pipeline `recheck`"):
+        watched.delete()
+    assert "watched" in client.list("monitor")["name"].to_pylist()
+    client.delete("pipeline", "recheck")
+    watched.delete()
+    assert "watched" not in client.list("deployment")["name"].to_pylist()

@@ -114,6 +114,7 @@ def test_an_outage_changes_the_decisions_that_duckdb_finds(tmp_path, arrived):
                 wait_until(lambda hour=hour: len(events.history()) == (everything.delivered <= hour).sum())
             endpoint.score(live[live.hour == hour][columns[:-1]])
         result = endpoint.replay(data="now")
+        by_shop = endpoint.replay(data="now", rules={"BUSY": events.by("shop").count("1h") > 9})
         client.start_pipeline("recheck")
         run = client.wait_for_pipeline("recheck")
         scheduled = client.replay_result(run["job"])
@@ -128,6 +129,9 @@ def test_an_outage_changes_the_decisions_that_duckdb_finds(tmp_path, arrived):
     assert feature["feature"] == "card_count_1h"
     assert (feature["decisions"], feature["changed"]) == ((counts.known != counts.actual).sum(), len(changed))
     assert (feature["views"], feature["sources"]) == (["payments by card"], ["payments"])
+    if arrived:
+        origins = {(*it["views"], *it["sources"]) for it in by_shop.features}
+        assert origins == {("payments by card", "payments"), ("payments by shop", "payments")}
 
 
 def test_a_replay_resumes_after_its_node_is_killed(tmp_path, monkeypatch):

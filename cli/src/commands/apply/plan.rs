@@ -14,6 +14,15 @@ use crate::commands::replay;
 
 const NOT_COMPARED: &str = "not compared";
 
+/// The replays of a plan.
+#[derive(Default)]
+struct Replays {
+    /// The position of each replayed step, its job and its result.
+    results: Vec<(usize, String, Vec<v1::GetReplayReply>)>,
+    /// The first failure, which is reported after the plan and the other results.
+    failure: Option<CliError>,
+}
+
 /// Prints the plan, with `print_detail` for the lines after the table, and replays the period `replay`.
 /// Without a cluster, lists what the files define.
 pub(super) async fn run(
@@ -56,12 +65,12 @@ pub(super) async fn run(
     let is_valid = planned.clone().all(|(.., change)| change.rejection.is_empty());
     let replays = match replay {
         Some(last) if is_valid => replay_updates(options, access, &reply.steps, last).await?,
-        Some(_) | None => Vec::new(),
+        Some(_) | None => Replays::default(),
     };
     if access.output == Output::Json {
         let mut rows = listing.json();
         updates.for_each(|(row, _, change)| add_details(&mut rows[row], change));
-        for (row, id, pages) in &replays {
+        for (row, id, pages) in &replays.results {
             rows[row]["replay"] = replay::display::json(id, pages)?;
         }
         print_json(&rows);
@@ -70,7 +79,7 @@ pub(super) async fn run(
         updates.for_each(|(_, title, change)| {
             print_detail(&format!("\n{title}\n  {}", details(change).join("\n  ")))
         });
-        for (_, id, pages) in &replays {
+        for (_, id, pages) in &replays.results {
             print_line("");
             replay::display::print(id, pages, access.output)?;
         }
@@ -81,7 +90,7 @@ pub(super) async fn run(
         .map(|(_, title, it)| format!("\n  {title}: {}", it.rejection))
         .collect::<String>()
     {
-        none if none.is_empty() => Ok(()),
+        none if none.is_empty() => replays.failure.map_or(Ok(()), Err),
         details => Err(CliError::rejected(
             format!("the cluster would reject:{details}"),
             "nothing has changed; correct the definitions, beginning with the first",
@@ -89,16 +98,16 @@ pub(super) async fn run(
     }
 }
 
-/// Replays each deployment that would be updated. Returns the position of its step, the job and the result.
+/// Replays each deployment that would be updated.
 async fn replay_updates(
     options: &Definitions,
     access: &Access,
     steps: &[v1::ApplyStep],
     last: TimeSpan,
-) -> Result<Vec<(usize, String, Vec<v1::GetReplayReply>)>, CliError> {
+) -> Result<Replays, CliError> {
     let objects = covey_definitions::load(&options.file)?;
     let client = access.connect().await?;
-    let mut replays = Vec::new();
+    let mut replays = Replays::default();
     for (row, step) in steps.iter().enumerate() {
         let is_update = step.details.as_ref().is_some_and(|it| it.action == "update");
         if step.kind == Kind::Deployment.to_string() && is_update {
@@ -106,12 +115,21 @@ async fn replay_updates(
                 last_micros: Some(last.micros()),
                 ..replay::proposal(&step.name, &objects)
             };
-            let id = client.training().submit_replay(request).await?.into_inner().id;
-            let pages = replay::result(&client, &id, replay::EXAMPLES).await?;
-            replays.push((row, id, pages));
+            let replayed = async {
+                let id = client.training().submit_replay(request).await?.into_inner().id;
+                let pages = replay::result(&client, &id, replay::EXAMPLES).await?;
+                Ok((row, id, pages))
+            };
+            match replayed.await {
+                Ok(result) => replays.results.push(result),
+                Err(failure) => {
+                    print_notice(&format!("deployment `{}` was not replayed", step.name));
+                    replays.failure.get_or_insert(failure);
+                }
+            }
         }
     }
-    if replays.is_empty() {
+    if replays.results.is_empty() && replays.failure.is_none() {
         print_notice("no deployment would be updated, so nothing was replayed");
     }
     Ok(replays)

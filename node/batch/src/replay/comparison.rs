@@ -108,6 +108,7 @@ impl Comparison<'_> {
             .decide(store.context, store.caller, &features, scores, &rows.at, gaps)
             .await?;
         let mut hindsight = features.hindsight;
+        tally.undated = features.undated;
 
         let mut features = Features::logged(&sides.after, rows, definitions.as_ref());
         let mut scores = sides
@@ -136,6 +137,7 @@ impl Comparison<'_> {
             return Ok(());
         }
 
+        tally.undated.extend(features.undated.iter().cloned());
         let remaining = gaps.remaining();
         tally.hindsight = remaining.iter().filter(|row| hindsight.contains(row)).count() as u64;
         let compared = Compared {

@@ -124,29 +124,38 @@ fn replace(expression: &mut Expression, threshold: f64) {
 }
 
 /// The output that is compared; empty for the prediction.
-pub(super) fn decision(requested: &str, outputs: &[OutputColumn]) -> Result<String, Failure> {
-    let named = |name: &str| outputs.iter().find(|it| it.name == name);
-    if requested == "prediction" {
-        return Ok(String::new());
+pub(super) fn decision(
+    requested: &str,
+    before: &[OutputColumn],
+    after: &[OutputColumn],
+) -> Result<String, Failure> {
+    let has = |outputs: &[OutputColumn], name: &str| outputs.iter().any(|it| it.name == name);
+    let exists = |name: &str| has(before, name) || has(after, name);
+    match requested {
+        "prediction" => return Ok(String::new()),
+        "" if exists(DECISION) => return Ok(DECISION.to_owned()),
+        "" => {}
+        name if exists(name) => return Ok(name.to_owned()),
+        name => {
+            let mut names: Vec<&str> = after.iter().map(|it| it.name.as_str()).collect();
+            names.push("prediction");
+            let reason = format!("`{name}` is not an output; known: {}", quoted(&names));
+            return Err(Failure::invalid(DECISION, reason));
+        }
     }
-    if !requested.is_empty() {
-        let mut names: Vec<&str> = outputs.iter().map(|it| it.name.as_str()).collect();
-        names.push("prediction");
-        let reason = format!("`{requested}` is not an output; known: {}", quoted(&names));
-        let found = named(requested).ok_or_else(|| Failure::invalid(DECISION, reason))?;
-        return Ok(found.name.clone());
+    // An added output differs in every decision, except for reason codes, which were empty.
+    let is_list = |it: &OutputColumn| matches!(it.data_type, DataType::List(_));
+    let mut outputs: Vec<&OutputColumn> = after
+        .iter()
+        .filter(|it| is_list(it) || has(before, &it.name))
+        .collect();
+    if outputs.is_empty() {
+        outputs.extend(before.iter().chain(after));
     }
-    let found = named(DECISION)
-        .or_else(|| {
-            outputs
-                .iter()
-                .rfind(|it| matches!(it.data_type, DataType::String | DataType::Bool))
-        })
-        .or_else(|| {
-            outputs
-                .iter()
-                .rfind(|it| matches!(it.data_type, DataType::List(_)))
-        })
+    let found = outputs
+        .iter()
+        .rfind(|it| matches!(it.data_type, DataType::String | DataType::Bool))
+        .or_else(|| outputs.iter().rfind(|it| is_list(it)))
         .or(outputs.last());
     Ok(found.map(|it| it.name.clone()).unwrap_or_default())
 }

@@ -31,6 +31,8 @@ pub(super) struct Features<'a> {
     supplied: BTreeMap<String, Vec<Value>>,
     /// The rows for which a logged feature of a view that was read has another value as of the same time.
     pub(super) hindsight: BTreeSet<usize>,
+    /// The streams and views of the computed features whose rows may lack a created time.
+    pub(super) undated: BTreeSet<String>,
 }
 
 /// A feature that has other values with today's rows.
@@ -101,6 +103,7 @@ impl<'a> Features<'a> {
             columns,
             supplied: BTreeMap::new(),
             hindsight: BTreeSet::new(),
+            undated: BTreeSet::new(),
         }
     }
 
@@ -171,6 +174,8 @@ impl<'a> Features<'a> {
             return Ok(());
         }
         let mut views = views_of(plan, &is_missing);
+        self.undated
+            .extend(views.iter().filter_map(|it| store.undated(it)));
         self.supply(store, &views, is_needed, gaps).await?;
         let rows = self.rows;
         let times: Vec<_> = rows

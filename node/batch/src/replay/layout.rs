@@ -31,6 +31,8 @@ pub(super) enum Source {
     Changed,
     Output(When, String),
     Score(When),
+    /// The name of the predicted class or cluster.
+    Class(When),
     Version(When),
     Label,
     Features,
@@ -85,20 +87,16 @@ pub(super) fn columns(replay: &Replay, sides: &Sides) -> Vec<Column> {
             ));
         }
     }
-    all.extend(both.map(|(when, suffix, _)| {
-        column(
-            &format!("prediction_{suffix}"),
-            DataType::Float64,
-            Source::Score(when),
-        )
-    }));
-    all.extend(both.map(|(when, suffix, _)| {
-        column(
-            &format!("version_{suffix}"),
-            DataType::Int64,
-            Source::Version(when),
-        )
-    }));
+    let mut add_pair = |name: &str, data_type, source: fn(When) -> Source| {
+        for (when, suffix, _) in both {
+            all.push(column(&format!("{name}_{suffix}"), data_type, source(when)));
+        }
+    };
+    add_pair("prediction", DataType::Float64, Source::Score);
+    if !sides.before.is_numeric("") && !sides.after.is_numeric("") {
+        add_pair("predicted_class", DataType::String, Source::Class);
+    }
+    add_pair("version", DataType::Int64, Source::Version);
     let label = if has_named_classes(&sides.before) {
         DataType::String
     } else {

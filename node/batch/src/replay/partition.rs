@@ -79,6 +79,12 @@ pub(super) struct Tally {
     /// Whether a label is neither 0 nor 1.
     #[n(13)]
     pub(super) has_other_labels: bool,
+    /// The streams and views of the computed features whose rows may lack a created time.
+    #[n(14)]
+    pub(super) undated: BTreeSet<String>,
+    /// For each other output on both sides, except lists, the unchanged decisions in which it differs.
+    #[n(15)]
+    pub(super) other_outputs: BTreeMap<String, u64>,
 }
 
 /// The decisions of one transition.
@@ -153,6 +159,10 @@ impl Tally {
     /// Adds a tally with the same thresholds and segment columns, which are the server's choice if `has_default_segments`.
     pub(super) fn merge(&mut self, other: Self, has_default_segments: bool) -> Result<(), Failure> {
         self.logged += other.logged;
+        self.undated.extend(other.undated);
+        for (name, count) in other.other_outputs {
+            *self.other_outputs.entry(name).or_default() += count;
+        }
         widen(&mut self.span, other.span);
         self.outcomes
             .resize_with(self.outcomes.len().max(other.outcomes.len()), BTreeMap::new);

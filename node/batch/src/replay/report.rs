@@ -44,7 +44,7 @@ pub(super) fn report(
     let outcome = sweep.first().cloned().unwrap_or_default();
     sweep.retain(|it| it.threshold.is_some());
     let binary = total.labeled > 0 && !tally.has_other_labels;
-    let is_numeric = transitions.keys().any(|(before, _)| before == "any");
+    let is_numeric = sides.before.is_numeric(&replay.decision) || sides.after.is_numeric(&replay.decision);
     let is_comparable = sides.before.task.output == sides.after.task.output
         && sides.before.task.classes == sides.after.task.classes;
     let mut quality = Vec::from_iter(labeled.of_costs());
@@ -83,6 +83,7 @@ pub(super) fn report(
         ..ReplayReport::default()
     };
     report.warnings = warnings(replay, tally, &report);
+    report.warnings.extend(output_warnings(sides, tally, &report));
     if !is_comparable {
         report.warnings.push(
             "the scores are not compared, because the versions have different tasks or classes".to_owned(),
@@ -206,7 +207,7 @@ fn warnings(replay: &Replay, tally: &Tally, report: &ReplayReport) -> Vec<String
             "decisions have computed features that may include later knowledge, because their view has since got backdated rows",
         ),
         (
-            tally.unobserved,
+            if replay.observed.is_empty() { tally.unobserved } else { 0 },
             "decisions do not get the default label; name those whose outcome is observed, such as an approval, in `observed`",
         ),
     ];
@@ -216,6 +217,26 @@ fn warnings(replay: &Replay, tally: &Tally, report: &ReplayReport) -> Vec<String
             .filter(|(count, _)| *count > 0)
             .map(|(count, text)| format!("{count} {text}")),
     );
+    if !tally.undated.is_empty() {
+        all.push(format!(
+            "features that the log lacks are computed as of each decision, but rows of {} without a created time count as known from their event time",
+            quoted(&Vec::from_iter(&tally.undated))
+        ));
+    }
+    let made = |name: &&String| {
+        tally
+            .outcomes
+            .iter()
+            .flatten()
+            .any(|((before, _), _)| before == *name)
+    };
+    let unknown: Vec<&String> = replay.observed.iter().filter(|it| !made(it)).collect();
+    if !unknown.is_empty() {
+        all.push(format!(
+            "`observed` has {}, which no replayed decision was",
+            quoted(&unknown)
+        ));
+    }
     let wide = replay
         .segments
         .iter()
@@ -226,6 +247,26 @@ fn warnings(replay: &Replay, tally: &Tally, report: &ReplayReport) -> Vec<String
         all.push(format!(
             "the segments of {} are too many to report",
             quoted(&wide)
+        ));
+    }
+    all
+}
+
+/// The changes of outputs that the transitions do not show.
+fn output_warnings(sides: &Sides, tally: &Tally, report: &ReplayReport) -> Vec<String> {
+    let mut all = Vec::new();
+    for (side, other, change) in [
+        (&sides.before, &sides.after, "removed"),
+        (&sides.after, &sides.before, "added"),
+    ] {
+        let is_alone = |name: &&String| other.columns().iter().all(|it| it.name != **name);
+        let names = side.columns().iter().map(|it| &it.name).filter(is_alone);
+        all.extend(names.map(|name| format!("output `{name}` is {change}")));
+    }
+    for (name, count) in &tally.other_outputs {
+        all.push(format!(
+            "output `{name}` differs in {count} of the unchanged decisions; to list them, compare it instead of `{}`",
+            report.decision
         ));
     }
     all

@@ -14,7 +14,7 @@ use covey_runtime::running_jobs::wake_coordinator;
 use covey_serving::ModelSelection;
 use covey_state::access::project::project_of;
 use covey_state::catalog::revision::ServiceRef;
-use covey_state::catalog::rule_features::RulesService;
+use covey_state::catalog::rule_features::{RulesService, declared_name};
 use covey_state::catalog::transformation::Transformation;
 use covey_state::governance::lineage::Owner;
 use covey_state::governance::residency::Flow;
@@ -290,7 +290,7 @@ async fn resolve(
     let replay = batch.replay.as_mut().expect("the job is a replay");
     let Sides { before, after } = &sides;
     check_reserved_names(replay, &sides)?;
-    replay.decision = edits::decision(decision, after.columns())?;
+    replay.decision = edits::decision(decision, before.columns(), after.columns())?;
     replay.events = events::stream_of(&catalog, [&before.plan, &after.plan]);
     provenance.spines.extend(replay.events.clone());
     Costs::new(replay, &sides)?;
@@ -302,9 +302,11 @@ async fn resolve(
         .iter()
         .find(|it| !shown.contains(*it) && after.position(it).is_none())
     {
+        let features = after.plan.names.iter().map(|it| declared_name(it));
+        let known: BTreeSet<&str> = features.chain(shown.iter().map(String::as_str)).collect();
         let reason = format!(
             "`{name}` is not a feature or a join key; known: {}",
-            quoted(&after.plan.names)
+            quoted(&Vec::from_iter(known))
         );
         return Err(Failure::invalid("segments", reason));
     }
@@ -382,7 +384,6 @@ fn check_inputs(
     let is_needed = needed(plan, inputs, |position| !is_new(position));
     let mut views = BTreeSet::new();
     let mut requested: BTreeSet<&String> = BTreeSet::new();
-    let mut undated = BTreeSet::new();
     for read in &plan.views {
         if (read.first..read.first + read.sources.len()).any(|it| is_needed[it] && is_new(it)) {
             let view = &read.view.definition;
@@ -395,12 +396,6 @@ fn check_inputs(
             views.extend(stored.map(|it| it.definition.name.clone()));
             views.extend(view.joined.iter().map(|it| it.view.clone()));
             requested.extend(read.selectors());
-            let roles = stream.and_then(|it| catalog.event_roles(it));
-            if roles.is_none_or(|it| it.arrived.is_none()) {
-                undated.insert(covey_state::access::project::local_name(
-                    stream.map_or(&view.name, |it| &it.definition.name),
-                ));
-            }
         }
     }
     let request = plan.request.iter().zip(plan.stored_count()..);
@@ -422,12 +417,6 @@ fn check_inputs(
                 return Err(Failure::invalid("outputs", reason));
             }
         }
-    }
-    if !undated.is_empty() {
-        replay.warnings.push(format!(
-            "new features are computed as of each decision, but rows of {} without a created time count as known from their event time",
-            quoted(&Vec::from_iter(undated))
-        ));
     }
     replay.views = views.into_iter().collect();
     Ok(())

@@ -21,6 +21,7 @@ use covey_runtime::memory::{self, Purpose};
 use covey_state::access::{Action, ObjectKind};
 use covey_state::catalog::rule_features::declared_name;
 use covey_state::jobs::job::Job;
+use covey_state::jobs::replay::Replay;
 use covey_state::machine::validation::wrong_state;
 use covey_state::value::list::List;
 use covey_state::{DataType, Value};
@@ -133,7 +134,7 @@ pub fn read<'a>(
         let (mut report, types) = metadata(file.schema()).map_err(unreadable)?;
         report.segments.retain(|it| !is_hidden(&it.column));
         report.features.retain(|it| !is_hidden(&it.feature));
-        add_sources(context, visibility, &mut report).await?;
+        add_sources(context, visibility, replay, &mut report).await?;
         report.summary = summary::lines(&report);
 
         let names: Vec<String> = file
@@ -233,9 +234,10 @@ fn remove_features(value: &mut Value, is_hidden: &dyn Fn(&str) -> bool) {
 async fn add_sources(
     context: &Context,
     visibility: &Visibility,
+    replay: &Replay,
     report: &mut v1::ReplayReport,
 ) -> Result<(), Failure> {
-    let catalog = context.control.current();
+    let catalog = context.control.current().with_proposal(replay);
     let views = report.features.iter().flat_map(|it| &it.views);
     let views: Vec<_> = views.filter_map(|name| catalog.views.get(name)).collect();
     let sources = sources_near(context, &views).await?;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use covey_drift::ModelTask;
 use covey_features::consistency::Freshness;
+use covey_ml::Output as Task;
 use covey_registry::scorer::ModelScores;
 use covey_runtime::caller::Caller;
 use covey_runtime::context::Context;
@@ -219,6 +220,15 @@ impl Side {
     /// The names and types of the outputs.
     pub(super) fn columns(&self) -> &[OutputColumn] {
         self.outputs[0].columns()
+    }
+
+    /// Whether an output, or the prediction if the name is empty, is a float.
+    pub(super) fn is_numeric(&self, output: &str) -> bool {
+        if output.is_empty() {
+            return !matches!(self.task.output, Task::Class | Task::Cluster);
+        }
+        let found = self.columns().iter().find(|it| it.name == output);
+        found.is_some_and(|it| matches!(it.data_type, DataType::Float64 | DataType::Float32))
     }
 
     /// The position of a feature by its name in outputs.

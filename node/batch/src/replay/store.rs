@@ -99,6 +99,18 @@ impl Store<'_> {
             .all(self.row_check(plan, view))
     }
 
+    /// The name of a view's stream, or its own, unless its events have a column with their arrival.
+    pub(super) fn undated(&self, read: &ViewPlan) -> Option<String> {
+        let catalog = self.context.control.current();
+        let view = &read.view.definition;
+        let stream = view.stream.as_ref().and_then(|name| catalog.views.get(name));
+        let roles = stream.and_then(|it| catalog.event_roles(it));
+        if roles.is_some_and(|it| it.arrived.is_some()) {
+            return None;
+        }
+        Some(local_name(stream.map_or(&view.name, |it| &it.definition.name)).to_owned())
+    }
+
     /// Whether a feature reads a column that becomes known after its event.
     pub(super) fn is_late(&self, read: &ViewPlan, source: FeatureSource) -> bool {
         let catalog = self.context.control.current();

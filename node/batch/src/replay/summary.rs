@@ -4,6 +4,8 @@ use covey_proto::v1::ReplayReport;
 use covey_proto::v1::replay_report::{Cost, Feature, Transition};
 use covey_state::access::project::local_name;
 
+use super::edits::DECISION;
+
 /// The most transitions, and the most features, in a summary.
 const LINES_MAX: usize = 10;
 
@@ -15,13 +17,18 @@ pub(super) fn lines(report: &ReplayReport) -> Vec<String> {
         (None, true) => " with today's data".to_owned(),
         (None, false) => String::new(),
     };
+    let compared = match report.decision.as_str() {
+        DECISION => String::new(),
+        other => format!(", comparing `{other}`"),
+    };
     let mut lines = vec![format!(
-        "{} of {} decisions change{condition} ({})",
+        "{} of {} decisions change{condition} ({}){compared}",
         outcome.changed,
         report.decisions,
         share(outcome.changed)
     )];
-    for it in outcome.transitions.iter().filter(|it| it.changed).take(LINES_MAX) {
+    let mut changed = outcome.transitions.iter().filter(|it| it.changed);
+    for it in changed.by_ref().take(LINES_MAX) {
         lines.push(format!(
             "{} -> {}: {} ({}){}",
             it.before,
@@ -31,10 +38,14 @@ pub(super) fn lines(report: &ReplayReport) -> Vec<String> {
             labels(report, it)
         ));
     }
+    let others: u64 = changed.map(|it| it.decisions).sum();
+    if others > 0 {
+        lines.push(format!("other transitions: {others} ({})", share(others)));
+    }
     if report.changed_reasons > 0 {
         lines.push(format!(
-            "{} decisions stay the same, with other reasons",
-            report.changed_reasons
+            "{} the same, with other reasons",
+            counted(report.changed_reasons, "decision stays", "decisions stay")
         ));
     }
     lines.extend(outcome.cost.as_ref().map(cost));
@@ -42,12 +53,20 @@ pub(super) fn lines(report: &ReplayReport) -> Vec<String> {
     let unlabeled = report.decisions - report.labeled;
     if unlabeled > 0 {
         lines.push(format!(
-            "{unlabeled} decisions have no label, and count as neither right nor wrong"
+            "{} as neither right nor wrong",
+            counted(
+                unlabeled,
+                "decision has no label, and counts",
+                "decisions have no label, and count"
+            )
         ));
     }
     lines.push(match report.unlogged {
         Some(0) => "the log has all counted predictions of this period".to_owned(),
-        Some(count) => format!("the log lacks {count} predictions of this period"),
+        Some(count) => format!(
+            "the log lacks {} of this period",
+            counted(count, "prediction", "predictions")
+        ),
         None => "it is unknown how many predictions of this period the log lacks".to_owned(),
     });
     lines.push(
@@ -59,14 +78,20 @@ pub(super) fn lines(report: &ReplayReport) -> Vec<String> {
 
 fn labels(report: &ReplayReport, transition: &Transition) -> String {
     let label = if report.label.is_empty() { "positive" } else { &report.label };
-    let positives = transition.positives;
-    match (report.binary, transition.decisions - transition.labeled) {
+    let positives = format!("{} {label}", counted(transition.positives, "was", "were"));
+    let unlabeled = transition.decisions - transition.labeled;
+    let missing = format!("{} no label", counted(unlabeled, "has", "have"));
+    match (report.binary, unlabeled) {
         _ if transition.labeled == 0 => ", of which none has a label".to_owned(),
-        (true, 0) => format!(", of which {positives} were {label}"),
-        (true, unlabeled) => format!(", of which {positives} were {label} and {unlabeled} have no label"),
+        (true, 0) => format!(", of which {positives}"),
+        (true, _) => format!(", of which {positives} and {missing}"),
         (false, 0) => String::new(),
-        (false, unlabeled) => format!(", of which {unlabeled} have no label"),
+        (false, _) => format!(", of which {missing}"),
     }
+}
+
+fn counted(count: u64, one: &str, many: &str) -> String {
+    format!("{count} {}", if count == 1 { one } else { many })
 }
 
 fn cost(cost: &Cost) -> String {

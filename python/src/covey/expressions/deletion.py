@@ -7,9 +7,11 @@ from collections.abc import Iterable
 from typing import TYPE_CHECKING
 
 from ..catalog.objects import Kind
-from ..errors import NotFoundError, StateError
+from ..errors import NotFoundError, PermissionDeniedError, StateError
+from ..transport import api, effects
+from ..wire import monitoring_pb2
 from . import loop
-from .declaring import Catalog, annotated
+from .declaring import Catalog, annotated, run
 
 if TYPE_CHECKING:
     from ..client import Client
@@ -24,6 +26,9 @@ def delete_endpoint(client: Client, name: str) -> None:
     if automatic := loop.stored(client, name):
         pipelines.append(automatic.name)
     pipelines = [it for it in pipelines if loop.check_removable(client, it)]
+    for user in (it for it in _pipelines_that_predict(client, name) if it not in pipelines):
+        next_step = f'nothing has changed; first call `client.delete("pipeline", "{user}")`'
+        raise StateError(f"`{name}` is used by pipeline `{user}`", next_step)
     _delete(client, "monitor", [it["name"] for it in client.list("monitor") if it["deployment"] == name])
     _delete(client, "pipeline", pipelines)
     _delete(client, "deployment", [name])
@@ -60,9 +65,20 @@ def delete_source(client: Client, name: str) -> None:
         objects |= {user for user, used in edges if used in objects and user.startswith(part)}
     if users := sorted({user for user, used in edges if used in objects and user not in objects}):
         next_step = "nothing has changed; first call `delete()` on the endpoints and events that use it"
+        if any(it.startswith("job/") for it in users):
+            next_step += ", and wait for its jobs or cancel them"
         raise StateError(f"`{name}` is used by {', '.join(users)}", next_step)
     for kind, names in owned.items():
         _delete(client, kind, names)
+
+
+def _pipelines_that_predict(client: Client, deployment: str) -> list[str]:
+    """The pipelines that keep a deployment from being deleted, as far as the caller may list them."""
+    try:
+        reply = run(client, effects.call(api.LIST_PIPELINES, monitoring_pb2.ListPipelinesRequest()))
+    except PermissionDeniedError:
+        return []
+    return [it.name for it in reply.pipelines if deployment in (it.predict.deployment, it.replay.deployment)]
 
 
 def _delete(client: Client, kind: Kind, names: Iterable[str]) -> None:

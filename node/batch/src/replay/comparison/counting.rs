@@ -70,16 +70,18 @@ impl Compared<'_> {
             is_changed[*row] = first.pairs[*pair].1.is_changed;
             widen(&mut tally.span, Some((rows.at[*row], rows.at[*row])));
         }
+        let is_current = output(&self.before.outputs[0], &replay.decision).is_some();
         let is_unlike = |row: &&usize| {
-            logged.as_ref().map_or(!before[**row].is_null(), |it| {
-                !it[**row].same_bits(&before[**row])
-            })
+            logged
+                .as_ref()
+                .map_or(is_current, |it| !it[**row].same_bits(&before[**row]))
         };
         tally.unlike_logged = self.remaining.iter().filter(is_unlike).count() as u64;
         if sides.before.version != rows.version {
             tally.other_version = self.remaining.len() as u64;
         }
         tally.changed_reasons = self.changed_reasons(&is_changed);
+        tally.other_outputs = self.other_outputs(&is_changed);
         tally.segments = (0..replay.segments.len())
             .map(|it| Some(self.segments(it, &is_changed)))
             .collect();
@@ -104,9 +106,22 @@ impl Compared<'_> {
     fn decisions<'d>(&self, side: &Side, decided: &'d Decided, variant: usize) -> Cow<'d, [Value]> {
         match self.comparison.store.replay.decision.as_str() {
             "" => predictions(side, &decided.scores).into(),
-            name => output(&decided.outputs[variant], name)
-                .map_or_else(|| vec![Value::Null; decided.scores.len()].into(), Cow::Borrowed),
+            name => self.output_or_absent(&decided.outputs[variant], name),
         }
+    }
+
+    /// An output of one side. If only the other side has it, it is null, or empty if it is a list such as reason codes.
+    fn output_or_absent<'d>(&self, outputs: &'d OutputValues, name: &str) -> Cow<'d, [Value]> {
+        if let Some(values) = output(outputs, name) {
+            return Cow::Borrowed(values);
+        }
+        let sides = self.comparison.sides;
+        let mut columns = sides.before.columns().iter().chain(sides.after.columns());
+        let absent = match columns.find(|it| it.name == name).map(|it| it.data_type) {
+            Some(DataType::List(element)) => List::new(element, &[]).map_or(Value::Null, Value::List),
+            _ => Value::Null,
+        };
+        vec![absent; self.batch.rows.len()].into()
     }
 
     /// The decisions that were really made, if the log has them.
@@ -259,7 +274,7 @@ impl Compared<'_> {
             .zip(&after.values)
             .filter(|(it, _)| matches!(it.data_type, DataType::List(_)));
         let lists: Vec<_> = lists
-            .filter_map(|(it, values)| Some((output(&self.before.outputs[0], &it.name)?, values)))
+            .map(|(it, values)| (self.output_or_absent(&self.before.outputs[0], &it.name), values))
             .collect();
         let differs = |row: usize| {
             lists
@@ -270,6 +285,22 @@ impl Compared<'_> {
             .iter()
             .filter(|row| !is_changed[**row] && differs(**row))
             .count() as u64
+    }
+
+    fn other_outputs(&self, is_changed: &[bool]) -> BTreeMap<String, u64> {
+        let after = &self.after.outputs[0];
+        let mut counts = BTreeMap::new();
+        for (column, after) in after.columns.iter().zip(&after.values) {
+            let Some(before) = output(&self.before.outputs[0], &column.name) else {
+                continue;
+            };
+            let differs = |row: &&usize| !is_changed[**row] && !before[**row].same_bits(&after[**row]);
+            let count = self.remaining.iter().filter(differs).count() as u64;
+            if count > 0 && !matches!(column.data_type, DataType::List(_)) {
+                counts.insert(column.name.clone(), count);
+            }
+        }
+        counts
     }
 
     fn segment_column(&self, index: usize) -> Option<&[Value]> {
@@ -406,7 +437,8 @@ impl Compared<'_> {
             Source::Time => each(&|row| Value::Timestamp(rows.at[row])),
             Source::Key(name) => of(logged_column(rows, name)),
             Source::Changed => each(&|row| Value::Bool(is_changed[row])),
-            Source::Output(when, name) => of(output(&side(when).1.outputs[0], name)),
+            Source::Output(when, name) => of(Some(&self.output_or_absent(&side(when).1.outputs[0], name))),
+            Source::Class(when) => of(Some(&predictions(side(when).0, &side(when).1.scores))),
             Source::Score(when) => each(&|row| number(side(when).1.scores[row])),
             Source::Version(when) => each(&|_| Value::Int64(side(when).0.version.number.cast_signed())),
             Source::Label => of(Some(&labels.values)),

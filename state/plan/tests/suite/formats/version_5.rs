@@ -317,6 +317,72 @@ fn all_commands() -> impl Iterator<Item = (&'static str, Command)> {
         .chain(skip_commands())
         .chain(ingestion_commands().into_iter().chain(maintenance_commands()))
         .chain(review_commands())
+        .chain(replay_commands())
+}
+
+/// The commands that submit, schedule, watch and cite a replay.
+fn replay_commands() -> [(&'static str, Command); 4] {
+    use covey_state::jobs::pipeline::{Predict, PredictInput};
+    use covey_state::jobs::replay::{ProposedView, Replay, Traffic};
+    use covey_state::monitoring::alerting::{AlertCommand, AlertRule, AlertSignal};
+    use covey_state::serving::approval::{ApprovalCommand, DeploymentChange};
+    let name = || "fraud-live".to_owned();
+    let until = START.plus_micros(7);
+    let replay = Replay {
+        from: START,
+        until,
+        log_indexes: [(covey_state::GroupId::new(3), 17)].into(),
+        baseline: samples::deployment(1),
+        baseline_service: None,
+        keeps_models: true,
+        has_current_data: true,
+        rules: None,
+        proposed_views: [
+            ("cards".to_owned(), ProposedView::Extended(2)),
+            ("shops".to_owned(), ProposedView::Temporary),
+        ]
+        .into(),
+        events: Some("payments".to_owned()),
+        views: vec!["cards".to_owned()],
+        decision: "verdict".to_owned(),
+        cost: None,
+        thresholds: vec![0.5],
+        segments: vec!["country".to_owned()],
+        observed: vec!["approve".to_owned()],
+        has_all_rows: true,
+        shown: vec!["card".to_owned()],
+        traffic: Some(Traffic {
+            from: START,
+            until,
+            served: 9,
+        }),
+        warnings: vec!["a node was not flushed".to_owned()],
+        has_default_segments: true,
+    };
+    let mut spec = samples::batch_job();
+    spec.batch.as_mut().expect("it is a batch job").replay = Some(Box::new(replay));
+    let predict = Predict {
+        deployment: name(),
+        input: PredictInput::Replay(7),
+        into: String::new(),
+        declared_by: None,
+    };
+    let pipeline = Pipeline {
+        predict: Some(predict.into()),
+        ..samples::pipeline()
+    };
+    let rule = AlertRule {
+        watch: AlertSignal::Replay,
+        ..crate::suite::alerts::rule()
+    };
+    let id = "replay-1".to_owned();
+    let approval = ApprovalCommand::ApproveReplayed(name(), DeploymentChange::Remove, id.clone());
+    [
+        ("SubmitJob.replay", Command::SubmitJob { id, spec }),
+        ("PutPipeline.replay", Command::PutPipeline(pipeline)),
+        ("Alert.Put.Replay", Command::Alert(AlertCommand::Put(rule))),
+        ("Approval.ApproveReplayed", Command::Approval(approval)),
+    ]
 }
 
 /// The commands that confirm a source's deletions and reread its history.
