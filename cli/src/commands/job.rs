@@ -360,8 +360,7 @@ fn batch_card(job: &v1::Job, spec: &v1::JobSpec, batch: &v1::BatchPrediction) ->
         .with("version", version(batch.version));
     let metric = |name: &str| job.metrics.get(name).map_or(Json::Null, |it| count(*it));
     let card = if job.replay {
-        card.with("replayed decisions", metric("decisions"))
-            .with("changed", metric("changed"))
+        card.with("logged decisions", metric("rows"))
     } else {
         card.with("from", source(spec))
             .with("rows", batch.rows)

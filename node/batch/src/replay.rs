@@ -32,13 +32,10 @@ mod temporary;
 
 pub use approval::check_evidence;
 pub use request::{prepare, submit};
+pub(crate) use result::counts;
 pub use result::read;
 pub(crate) use runner::run;
 pub use temporary::run_cleanup;
 
 /// The name under which replays read and reserve memory.
 const NAME: &str = "replay";
-/// The job's metric with the number of decisions that changed.
-pub(crate) const CHANGED: &str = "changed";
-/// The job's metric with the number of decisions that could not be replayed.
-pub(crate) const SKIPPED: &str = "skipped";

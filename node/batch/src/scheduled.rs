@@ -69,11 +69,14 @@ async fn advance(
         JobState::Pending | JobState::Running => Ok(None),
         JobState::Failed { reason } => failed(format!("job `{id}` failed: {reason}")),
         JobState::Cancelled => failed(format!("job `{id}` was cancelled")),
-        JobState::Succeeded { .. } if record.pipeline.is_replay() => Ok(Some(Stage::Written {
-            job: id,
-            rows: job.count(replay::CHANGED),
-            skipped_rows: job.count(replay::SKIPPED),
-        })),
+        JobState::Succeeded { .. } if record.pipeline.is_replay() => {
+            let (rows, skipped_rows) = replay::counts(run.context, &job).await?;
+            Ok(Some(Stage::Written {
+                job: id,
+                rows,
+                skipped_rows,
+            }))
+        }
         JobState::Succeeded { .. } => {
             run.authorize(None).await?;
             let (rows, skipped_rows) = output::write(&run, &job).await?;

@@ -19,6 +19,7 @@ CHECKED = {
     "JobSpec": "parameters",
     "Pipeline": "dataset lookback_micros algorithm parameters seed exclude gate_metric text_parameters",
     "Pipeline.Predict": "deployment",
+    "Pipeline.Replay": "deployment",
     "DeploymentSpec": "log_retention_micros log_sample rules_service",
     "Ensemble": "service",
     "Rollout": "by",
@@ -84,10 +85,11 @@ EFFECTIVE = {
     "Program": "command image environment files memory_bytes processors time_micros network role",
     "Pipeline": (
         "name model alias holdout_micros gate_margin cooldown_micros schedule run label_maturity_micros "
-        "gate_days_min predict paused skip_faults deployment champion_features"
+        "gate_days_min predict paused skip_faults deployment champion_features replay"
     ),
     "Pipeline.Schedule": "cron time_zone",
     "Pipeline.Predict": "entities grid into",
+    "Pipeline.Replay": "last_micros",
     "DeploymentSpec": (
         "max_input_lag_micros "
         "max_staleness_micros "

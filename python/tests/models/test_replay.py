@@ -263,9 +263,9 @@ def test_the_classes_of_a_multi_class_model_are_named(client):
     )
     requests = LIVE.drop(columns="shop")
     endpoint = first.deploy("shops")
-    before = endpoint.score(requests, record=True).to_pandas()["class"]
+    before = endpoint.score(requests, record=True).to_pandas().label
     rows = by_id(endpoint.replay(version=second).changes)
-    after = second.deploy("other_shops").score(requests).to_pandas()["class"]
+    after = second.deploy("other_shops").score(requests).to_pandas().label
     assert list(rows.index) == list(LIVE.payment[before != after]) != []
     assert list(rows.predicted_class_before) == list(before[before != after])
     assert list(rows.predicted_class_after) == list(after[before != after])

@@ -24,7 +24,8 @@ pub(super) async fn check_pipeline(audit: &Audit, catalog: &ControlState, pipeli
             return Ok(Vec::new());
         }
         let problem = format!("deployment `{name}` does not exist, so every run fails");
-        let found = ineffective("predict.deployment", problem, "apply it, or correct the name");
+        let field = if pipeline.is_replay() { "replay.deployment" } else { "predict.deployment" };
+        let found = ineffective(field, problem, "apply it, or correct the name");
         return Ok(vec![found]);
     }
     let pipeline = &catalog.pipeline_with_current_names(pipeline);

@@ -175,6 +175,14 @@ pub fn read<'a>(
     })
 }
 
+/// The changed and the skipped decisions of a replay that has succeeded.
+pub(crate) async fn counts(context: &Context, job: &Job) -> Result<(u64, u64), Failure> {
+    check_finished(job)?;
+    let file = RowFile::open(context, &job.id, &job.output).await?;
+    let (report, _) = metadata(file.schema()).map_err(unreadable)?;
+    Ok((report.outcome.map_or(0, |it| it.changed), report.skipped))
+}
+
 fn check_finished(job: &Job) -> Result<(), Failure> {
     let (state, hint) = match (job.erased_at, job.output.is_empty(), job.state.is_final()) {
         (Some(_), ..) => ("erased with an entity that it held", "replay again"),

@@ -30,7 +30,7 @@ use super::quality::LabeledSample;
 use super::result::ResultWriter;
 use super::side::Sides;
 use super::store::Store;
-use super::{CHANGED, NAME, SKIPPED, period, report, temporary};
+use super::{NAME, period, report, temporary};
 use crate::throttle;
 
 /// A partition ends after this many logged decisions. A node failure loses one partition's work.
@@ -372,10 +372,8 @@ impl<'a> Runner<'a> {
             report.label.clone_from(label);
         }
         let mut writer = ResultWriter::new(&self.columns, &tally, &report)?;
-        let mut rows = 0;
         for stored in checkpoint.partitions.values() {
             let partition = self.load(stored).await?;
-            rows += partition.rows.len() as u64;
             writer.write(&partition.rows)?;
             self.memory.resize(REPLAYING, PAGE_BYTES + writer.memory())?;
         }
@@ -386,17 +384,11 @@ impl<'a> Runner<'a> {
             .artifacts
             .store_in(group, &format!("{id}.parquet"), writer.finish()?)
             .await?;
-        let changed = report.outcome.map_or(0, |it| it.changed);
-        let counts = [
-            ("rows", rows),
-            ("decisions", report.decisions),
-            (CHANGED, changed),
-            (SKIPPED, report.skipped),
-        ];
+        // The job's metrics and its run are not masked, so they have no count that depends on a value.
         Ok(FinishPrediction {
             id,
             epoch: claim.job.epoch,
-            metrics: counts.map(|(name, count)| (name.to_owned(), count as f64)).into(),
+            metrics: [("rows".to_owned(), tally.logged as f64)].into(),
             output,
             parts: Vec::new(),
         })
