@@ -10,7 +10,7 @@ const GROUPS: &[(&str, &str)] = &[
     ("Training and registry", "train job pipeline experiment run model"),
     (
         "Serving and monitoring",
-        "deploy rollout rollback predict recommend predictions label drift alert",
+        "deploy replay rollout rollback predict recommend predictions label drift alert",
     ),
     (
         "Cluster management",

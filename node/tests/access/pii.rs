@@ -293,8 +293,82 @@ async fn jobs_expose_pii(caller: &Client, call: &str) -> bool {
             let jobs = jobs.unwrap().into_inner().jobs;
             exposes_files(jobs.iter().find(|job| job.id == "scores").unwrap())
         }
+        "covey.v1.Training/SubmitReplay" => {
+            is_permitted(caller.training().submit_replay(income_replay("")).await)
+        }
+        "covey.v1.Training/GetReplay" => {
+            let request = v1::GetReplayRequest {
+                id: "replayed".to_owned(),
+                limit: 1,
+                ..Default::default()
+            };
+            match caller.training().get_replay(request).await {
+                Ok(reply) => has_values(reply.into_inner().rows, "income_after"),
+                denied => is_permitted(denied),
+            }
+        }
         other => panic!("add a PII check for `{other}`"),
     }
+}
+
+fn is_permitted<T>(response: Result<T, tonic::Status>) -> bool {
+    let Err(error) = response else { return true };
+    assert_eq!(error.code(), Code::PermissionDenied, "{error}");
+    false
+}
+
+/// A replay whose proposed output is the income.
+fn income_replay(id: &str) -> v1::SubmitReplayRequest {
+    let output = v1::DeploymentOutput {
+        name: "income".to_owned(),
+        expression: INCOME.to_owned(),
+        rules: Vec::new(),
+    };
+    v1::SubmitReplayRequest {
+        id: id.to_owned(),
+        deployment: "decisions".to_owned(),
+        outputs: vec![output],
+        ..Default::default()
+    }
+}
+
+/// Logs one decision of a deployment without retrieval, and replays it as the job `replayed`.
+async fn replay_a_decision(admin: &Client) {
+    let spec = v1::DeploymentSpec {
+        name: "decisions".to_owned(),
+        model: "risk".to_owned(),
+        target: Some(v1::deployment_spec::Target::Alias("champion".to_owned())),
+        log_predictions: true,
+        ..Default::default()
+    };
+    admin
+        .serving()
+        .apply_deployment(v1::ApplyDeploymentRequest { spec: Some(spec) })
+        .await
+        .unwrap();
+    let request = v1::PredictRequest {
+        deployment: "decisions".to_owned(),
+        rows: Some(TableBuilder::default().texts("person", ["p399"]).build()),
+        ids: vec!["decision-1".to_owned()],
+        ..Default::default()
+    };
+    until("the model predicts", || async {
+        admin.serving().predict(request.clone()).await.ok()
+    })
+    .await;
+    admin
+        .training()
+        .submit_replay(income_replay("replayed"))
+        .await
+        .unwrap();
+    until("the replay has a result", || async {
+        let request = v1::GetReplayRequest {
+            id: "replayed".to_owned(),
+            ..Default::default()
+        };
+        admin.training().get_replay(request).await.ok()
+    })
+    .await;
 }
 
 /// Whether live quality, segmented by income, lists an income.
@@ -401,6 +475,7 @@ async fn pii_is_masked_on_every_read_path_for_unauthorized_callers() {
         ..v1::RecordLabelsRequest::default()
     };
     admin.monitoring().record_labels(labels).await.unwrap();
+    replay_a_decision(&admin).await;
     // A finished job cannot be cancelled. The response is the same as for `GetJob`.
     let is_tested = |call: &str| call != "covey.v1.Training/CancelJob";
     let masked = PII_HANDLING

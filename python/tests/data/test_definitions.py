@@ -88,6 +88,9 @@ PAYMENTS: list[covey.Definition] = [
         predict=covey.Predict("demand", grid="demand", into="forecasts"),
     ),
     covey.Pipeline(
+        name="recheck", schedule=covey.Schedule("0 3 * * *"), replay=covey.Replay("fraud", last="2d")
+    ),
+    covey.Pipeline(
         name="fraud_retrain",
         model="fraud",
         alias="champion",

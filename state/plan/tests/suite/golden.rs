@@ -42,12 +42,13 @@ const RELEASED_NAMES: [(&str, &str); 6] = [
 ];
 
 /// The fields of later cluster versions, when they are unset. The golden files of version 4 do not have them.
-const UNSET_LATER_FIELDS: [&str; 6] = [
+const UNSET_LATER_FIELDS: [&str; 7] = [
     ", finished_repairs: []",
     ", deployment: None, champion_features: false, incarnation: None",
     ", cause: None, retested_by: None",
     ", action: None",
     ", trained_until: None",
+    ", replay: None",
     ", streams: {}",
 ];
 
