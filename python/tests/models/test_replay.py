@@ -1,5 +1,7 @@
 """A replay's report equals what pandas computes from the responses that the endpoint gave."""
 
+from dataclasses import replace
+
 import numpy as np
 import pandas as pd
 import pytest
@@ -289,3 +291,61 @@ def test_an_endpoint_that_a_pipeline_replays_is_deleted_whole_or_not_at_all(clie
     client.delete("pipeline", "recheck")
     watched.delete()
     assert "watched" not in client.list("deployment")["name"].to_pylist()
+
+
+def test_removing_an_average_equals_a_deployment_without_it(client, endpoint):
+    events = endpoint.events
+    first, second = checkout.train(events), checkout.train(events, n_estimators=1)
+    decision = covey.Output("decision", "case when prediction > 0.4 then 'review' else 'approve' end")
+    alone = covey.Deployment(
+        "alone", first.model, version=first.version, log_predictions=True, outputs=[decision]
+    )
+    average = covey.Average([(covey.Member(second.model, version=second.version), 3.0)])
+    client.apply(alone, replace(alone, name="averaged", average=average))
+
+    def decisions(name):
+        request = {"ids": LIVE.payment, "time": LIVE.ts}
+        served = launcher.eventually(lambda: client.predict(name, LIVE[["card", "amount"]], **request))
+        return served.to_pandas().decision
+
+    is_changed = decisions("averaged") != decisions("alone")
+    result = client.replay(replace(alone, name="averaged"))
+    assert list(by_id(result.changes).index) == list(LIVE.payment[is_changed]) != []
+    assert (result.unlogged, client.replay("averaged").changed) == (None, 0)
+
+    client.set_alias(first.model, "guarded", first.version)
+    guarded = replace(alone, alias="guarded", version=None)
+    client.apply(guarded)
+    client.protect_alias(first.model, "guarded")
+    proposed = replace(guarded, average=average)
+    with pytest.raises(covey.InvalidError, match="other model versions"):
+        client.approve_deployment(proposed, replay=client.replay("alone"))
+    client.approve_deployment(proposed, replay=client.replay(proposed))
+
+
+def test_a_step_that_only_an_output_reads_is_replayed(client, endpoint):
+    first, second = checkout.train(endpoint.events), checkout.train(endpoint.events, n_estimators=1)
+    step = covey.Step("other", covey.Member(second.model, version=second.version))
+    outputs = [covey.Output("highest", "greatest(prediction, other)"), covey.Output("second", "other")]
+    settings = {"version": first.version, "log_predictions": True, "steps": [step], "outputs": outputs}
+    client.apply(covey.Deployment("stepped", first.model, **settings))
+    request = {"ids": LIVE.payment, "time": LIVE.ts}
+    responses = launcher.eventually(lambda: client.predict("stepped", LIVE[["card", "amount"]], **request))
+    assert client.replay("stepped").changed == 0
+    rows = by_id(
+        client.replay("stepped", outputs={"highest": "least(prediction, other)"}, all_rows=True).changes
+    )
+    assert list(rows.highest_before) == responses["highest"].to_pylist()
+    assert list(rows.highest_after) == list(responses.to_pandas()[["prediction", "second"]].min(axis=1))
+
+
+def test_a_new_key_and_an_unlogged_column_are_read_within_a_project(client):
+    client.apply(covey.Project("risk"))
+    with covey.connect(client.node.endpoint, project="risk") as member:
+        endpoint = checkout.deploy(member, "checkout")
+        checkout.serve(endpoint, LIVE)
+        events = endpoint.events
+        rules = {"TRAVEL": events["shop"] == "travel", "BUSY": events.by("shop").count("30m") > 4}
+        rows = by_id(endpoint.replay(rules=rules, all_rows=True).changes)
+    assert ["TRAVEL" in it for it in rows.reasons_after] == list(LIVE.shop == "travel")
+    assert ["BUSY" in it for it in rows.reasons_after] == [it > 4 for it in window("shop", "30min", len)]

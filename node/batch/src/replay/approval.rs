@@ -8,7 +8,7 @@ use covey_state::serving::approval::DeploymentChange;
 use covey_state::serving::outputs;
 
 use super::edits::with_threshold;
-use super::request::proposed_record;
+use super::request::{pinned, proposed_record};
 
 /// Rejects a job that is not a finished replay of this deployment, or that has replayed other outputs or another version.
 pub async fn check_evidence(
@@ -47,12 +47,10 @@ pub async fn check_evidence(
     let stored = catalog.deployments.get(deployment);
     let stored = stored.ok_or_else(|| context.control.missing("deployment", deployment))?;
     let record = proposed_record(&catalog, stored, (**spec).clone());
-    let primary = covey_serving::select_models_of(context, caller, &record)
-        .await?
-        .primary;
-    if primary.model != job.spec.model || primary.number != batch.version {
+    let selection = covey_serving::select_models_of(context, caller, &record).await?;
+    if !pinned(&record, &selection).has_models_of(replayed) {
         return invalid(
-            "has replayed another model version than that of this change; replay the change itself",
+            "has replayed other model versions than those of this change; replay the change itself",
         );
     }
     Ok(())

@@ -112,8 +112,7 @@ impl Comparison<'_> {
 
         let mut features = Features::logged(&sides.after, rows, definitions.as_ref());
         let mut scores = sides
-            .after
-            .can_reuse_scores(&rows.version)
+            .keeps_scores(&rows.version)
             .then_some(rows.scores.as_slice());
         let mut differences = Vec::new();
         if store.replay.has_current_data {

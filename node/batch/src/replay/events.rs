@@ -9,6 +9,7 @@ use covey_runtime::error::Failure;
 use covey_runtime::rows::{TableRows, quoted};
 use covey_runtime::service_plan::{FeatureSource, ServicePlan, ViewPlan};
 use covey_state::access::project::local_name;
+use covey_state::catalog::FeatureService;
 use covey_state::catalog::InstalledView;
 use covey_state::catalog::stream::Field;
 use covey_state::monitoring::prediction_log::ServedRows;
@@ -114,7 +115,13 @@ fn plan_for(stream: &InstalledView, fields: &[Field]) -> ServicePlan {
         sources.push(source);
         data_types.push(data_type);
     }
+    // Shares are checked for the project of a plan's service.
+    let service = FeatureService {
+        name: stream.definition.name.clone(),
+        ..FeatureService::default()
+    };
     ServicePlan {
+        service: Arc::new(service),
         names: (0..sources.len()).map(|it| it.to_string()).collect(),
         data_types,
         views: vec![ViewPlan {

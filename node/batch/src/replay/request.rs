@@ -34,6 +34,8 @@ use super::side::Sides;
 use super::{events, period, proposal};
 use crate::{JOB_PART, batch_job};
 
+const FALLBACK_WARNING: &str = "the fallback is not replayed: the log lacks the decisions of a constant one, and `is_fallback` is always false";
+
 /// The job for a request. `planned` is the catalog with the request's definitions, if it has any. The caller authorizes the result.
 pub fn prepare<'a>(
     context: &'a Context,
@@ -76,9 +78,16 @@ pub fn prepare<'a>(
             proposed.progress = None;
         }
         let selection = covey_serving::select_models_of(context, caller, &proposed).await?;
-        let warnings = Vec::from_iter(covey_drift::flush_predictions(context, caller, &name).await);
+        let mut warnings = Vec::from_iter(covey_drift::flush_predictions(context, caller, &name).await);
         // Counted before the log is pinned, so that later predictions do not appear to be missing.
-        let (traffic, served) = period::traffic(context, caller, &name, &period).await?;
+        let (mut traffic, served) = period::traffic(context, caller, &name, &period).await?;
+        if let Some(ensemble) = &record.spec.ensemble {
+            // The counters have a prediction once for each of its models, and not at all for a constant fallback.
+            traffic = None;
+            if ensemble.fallback.is_some() {
+                warnings.push(FALLBACK_WARNING.to_owned());
+            }
+        }
         let replay = Replay {
             from: period.start,
             until: period.end,
@@ -166,7 +175,7 @@ pub(super) fn proposed_record(
 }
 
 /// The declaration with a version number for each model.
-fn pinned(record: &DeploymentRecord, selection: &ModelSelection) -> Deployment {
+pub(super) fn pinned(record: &DeploymentRecord, selection: &ModelSelection) -> Deployment {
     let mut spec = selection.deployment.as_deref().unwrap_or(&record.spec).clone();
     spec.target = Target::Version(selection.primary.number);
     spec

@@ -15,11 +15,12 @@ use covey_runtime::service_plan::ServicePlan;
 use covey_serving::{ModelSelection, OutputPlan, OutputValues, PinnedDeployment, PredictQuery};
 use covey_state::catalog::RequestFeature;
 use covey_state::catalog::rule_features::RuleFeatures;
+use covey_state::catalog::transformation::{Expression, Transformation};
 use covey_state::jobs::job::JobSpec;
 use covey_state::monitoring::prediction_log::Fingerprint;
 use covey_state::registry::{ModelVersion, SignatureField, VersionId, component};
 use covey_state::serving::deployment::{DefaultService, Deployment, Target};
-use covey_state::serving::outputs::OutputColumn;
+use covey_state::serving::outputs::{Output, OutputColumn};
 use covey_state::value::FeatureKind;
 use covey_state::{DataType, Timestamp};
 
@@ -124,6 +125,11 @@ impl Sides {
         })
     }
 
+    /// Whether the proposed side can use the scores that this version has logged. Those of an ensemble are not the version's own.
+    pub(super) fn keeps_scores(&self, logged: &VersionId) -> bool {
+        self.after.can_reuse_scores(logged) && !self.before.models.is_ensemble()
+    }
+
     /// Whether the current definition has this feature of the proposed one, under any name.
     pub(super) fn is_served(&self, name: &str) -> bool {
         let position = self.after.plan.names.iter().position(|it| it == name);
@@ -148,7 +154,8 @@ impl Models {
         };
         let bare = Deployment {
             target: Target::Version(version.number),
-            outputs: Vec::new(),
+            outputs: step_outputs(spec),
+            rules_service: None,
             ..spec.clone()
         };
         let selection = ModelSelection {
@@ -314,6 +321,21 @@ impl Side {
             outputs,
         })
     }
+}
+
+/// An output for each step that the outputs read. Models are loaded with only these, because an unread step is rejected.
+fn step_outputs(spec: &Deployment) -> Vec<Output> {
+    let steps = spec.ensemble.iter().flat_map(|it| &it.steps).map(|it| &it.input);
+    let read = steps.filter(|step| spec.outputs.iter().flat_map(Output::inputs).any(|it| it == *step));
+    let output = |(index, step): (usize, &String)| {
+        Output::Expression(Transformation {
+            name: format!("covey.step{index}"),
+            expression: Expression::Feature(step.clone()),
+            is_rounded: false,
+            text: String::new(),
+        })
+    };
+    read.enumerate().map(output).collect()
 }
 
 /// The inputs of a model without a service, as they are logged.
