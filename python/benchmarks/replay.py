@@ -9,6 +9,7 @@ import argparse
 import json
 import tempfile
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 import numpy as np
@@ -75,7 +76,7 @@ def main() -> None:
         serving = serve(node, endpoint, rows.slice(HISTORY).drop_columns("fraud"), options.rate)
         results = {"serving_cpu_s": serving}
         card = endpoint.events.by("card")
-        cases = {
+        cases: dict[str, Callable[[], covey.Replayed]] = {
             "rule": lambda: endpoint.replay(rules={"VELOCITY": card.count("1h") > 1}),
             "new_feature": lambda: endpoint.replay(rules={"SPENDING": card["amount"].sum("3h") > 700}),
             "todays_data": lambda: endpoint.replay(data="now"),
