@@ -349,3 +349,19 @@ def test_a_new_key_and_an_unlogged_column_are_read_within_a_project(client):
         rows = by_id(endpoint.replay(rules=rules, all_rows=True).changes)
     assert ["TRAVEL" in it for it in rows.reasons_after] == list(LIVE.shop == "travel")
     assert ["BUSY" in it for it in rows.reasons_after] == [it > 4 for it in window("shop", "30min", len)]
+
+
+def test_late_data_changes_only_its_own_decisions_after_an_average_was_removed(client):
+    events = client.events("blended_payments", checkout.history(), id="payment", time="ts")
+    first, second = checkout.train(events), checkout.train(events, n_estimators=1)
+    alone = covey.Deployment("blended", first.model, version=first.version, log_predictions=True)
+    average = covey.Average([(covey.Member(second.model, version=second.version), 3.0)])
+    client.apply(replace(alone, average=average))
+    request = {"ids": LIVE.payment, "time": LIVE.ts}
+    launcher.eventually(lambda: client.predict("blended", LIVE[["card", "amount"]], **request))
+    client.prediction_log("blended", flush=True)
+    client.apply(alone)
+    client.events("blended_payments", LIVE[LIVE.card == "card-03"])
+    rows = by_id(client.replay("blended", data="now", all_rows=True).changes)
+    assert set(rows.card[rows.features.map(len) > 0]) == {"card-03"}
+    assert not rows.changed[rows.card != "card-03"].any()

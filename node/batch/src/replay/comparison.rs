@@ -95,20 +95,20 @@ impl Comparison<'_> {
         let rows = &batch.rows;
         let definitions = definitions(&sides.before, rows);
 
-        let mut features = Features::logged(&sides.before, rows, definitions.as_ref());
+        let mut logged = Features::logged(&sides.before, rows, definitions.as_ref());
         let scores = sides
             .before
             .can_reuse_scores(&rows.version)
             .then_some(rows.scores.as_slice());
-        features
+        logged
             .complete(store, &wanted(&sides.before, scores), gaps)
             .await?;
-        let before = sides
+        let mut before = sides
             .before
-            .decide(store.context, store.caller, &features, scores, &rows.at, gaps)
+            .decide(store.context, store.caller, &logged, scores, &rows.at, gaps)
             .await?;
-        let mut hindsight = features.hindsight;
-        tally.undated = features.undated;
+        let mut hindsight = std::mem::take(&mut logged.hindsight);
+        tally.undated = std::mem::take(&mut logged.undated);
 
         let mut features = Features::logged(&sides.after, rows, definitions.as_ref());
         let mut scores = sides
@@ -119,8 +119,14 @@ impl Comparison<'_> {
             (features, differences) = features
                 .with_current_data(store, &sides.after.wanted(), self.now, gaps)
                 .await?;
-            if !differences.is_empty() {
+            if scores.is_some() && !differences.is_empty() {
+                // A logged score may be that of an earlier ensemble, so both sides are scored again.
                 scores = None;
+                logged.complete(store, &sides.before.wanted(), gaps).await?;
+                before = sides
+                    .before
+                    .decide(store.context, store.caller, &logged, None, &rows.at, gaps)
+                    .await?;
             }
         } else {
             features

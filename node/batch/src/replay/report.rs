@@ -111,7 +111,11 @@ fn outcome(transitions: &Transitions, threshold: Option<f64>, costs: Option<&Cos
     listed.sort_by_key(|it| Reverse((it.changed, it.decisions)));
     let total = total(transitions);
     let cost = |costs: &Costs| {
-        let range = Some(total.unlabeled_change).filter(|_| !costs.possible_labels.is_empty());
+        let range = if costs.possible_labels.is_empty() {
+            None
+        } else {
+            Some(total.unlabeled_change)
+        };
         Cost {
             before: total.cost.0,
             after: total.cost.1,

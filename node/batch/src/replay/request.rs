@@ -397,11 +397,11 @@ fn check_inputs(
         if (read.first..read.first + read.sources.len()).any(|it| is_needed[it] && is_new(it)) {
             let view = &read.view.definition;
             let stream = view.stream.as_ref().and_then(|name| catalog.views.get(name));
-            let stored = catalog
-                .views
-                .get(&view.name)
-                .filter(|_| !replay.is_temporary(&view.name))
-                .or(stream);
+            let stored = if replay.is_temporary(&view.name) {
+                stream
+            } else {
+                catalog.views.get(&view.name).or(stream)
+            };
             views.extend(stored.map(|it| it.definition.name.clone()));
             views.extend(view.joined.iter().map(|it| it.view.clone()));
             requested.extend(read.selectors());

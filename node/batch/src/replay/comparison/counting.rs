@@ -306,12 +306,13 @@ impl Compared<'_> {
     fn segment_column(&self, index: usize) -> Option<&[Value]> {
         let replay = self.comparison.store.replay;
         let name = &replay.segments[index];
-        let feature = self
-            .features
-            .column(self.comparison.sides.after.plan.rule_column(name));
-        feature
-            .filter(|_| !replay.has_default_segments)
-            .or_else(|| logged_column(&self.batch.rows, name))
+        let logged = logged_column(&self.batch.rows, name);
+        if replay.has_default_segments {
+            return logged;
+        }
+        self.features
+            .column(self.comparison.sides.after.plan.rule_column(name))
+            .or(logged)
     }
 
     /// The decisions and changes by the value of a segment column.
