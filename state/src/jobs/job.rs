@@ -456,7 +456,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// The number of rows in the result of a batch prediction or a replay.
+    /// The number of rows that a batch prediction has scored, or of logged decisions that a replay has read.
     pub fn result_rows(&self) -> u64 {
         match &self.spec.batch {
             Some(batch) if batch.replay.is_none() => batch.rows,
@@ -468,7 +468,7 @@ impl Job {
     #[allow(
         clippy::cast_sign_loss,
         clippy::cast_possible_truncation,
-        reason = "counts are whole numbers below 2^53"
+        reason = "counts are integers below 2^53"
     )]
     pub fn count(&self, metric: &str) -> u64 {
         self.metrics.get(metric).map_or(0, |count| *count as u64)
