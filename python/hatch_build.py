@@ -25,6 +25,8 @@ __path__ = [*user_stubs.directories(), *__path__]
 '''
 # These only define the server's access rules. Generated code omits them, so it registers no extensions.
 OPTIONS = ("covey/v1/options.proto", "google/protobuf/descriptor.proto")
+# The flights example is larger, and `covey demo` has its data.
+EXAMPLES = ("quickstart", "fraud", "forecasting", "recommendations", "text")
 ISOLATED_INIT = '"""Generated API messages in a separate descriptor pool; see `covey.wire`."""\n'
 
 
@@ -39,6 +41,7 @@ class PackageHook(BuildHookInterface[Any]):
         write_wire_code(root.parent / "proto" / "proto", root / "src")
         executable = os.environ.get("COVEY_BINARY")
         build_data["force_include"][str(root.parent / "LICENSE")] = "covey/LICENSE"
+        build_data["force_include"].update(example_files(root.parent / "examples"))
         if not executable or version == "editable":
             return
         if not Path(executable).is_file():
@@ -46,6 +49,12 @@ class PackageHook(BuildHookInterface[Any]):
         build_data["tag"] = f"py3-none-{platform()}"
         build_data["pure_python"] = False
         build_data["shared_scripts"][executable] = "covey"
+
+
+def example_files(examples: Path) -> dict[str, str]:
+    """The paths in the wheel of the files that `covey.examples` copies."""
+    files = (file for name in EXAMPLES for pattern in ("*.*", "data/*.*") for file in (examples / name).glob(pattern))
+    return {str(it): f"covey/example-files/{it.relative_to(examples).as_posix()}" for it in files if it.is_file()}
 
 
 def platform() -> str:
