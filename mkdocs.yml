@@ -233,6 +233,13 @@ nav:
           - benchmarks/resilience.md
           - benchmarks/load.md
           - benchmarks/build.md
+  - Changelog:
+      - repository/CHANGELOG.md
+      - repository/changelogs/0.5.md
+      - repository/changelogs/0.4.md
+      - repository/changelogs/0.3.md
+      - repository/changelogs/0.2.md
+      - repository/changelogs/0.1.md
   - Internals:
       - repository/ARCHITECTURE.md
       - internals/storage-formats.md
