@@ -67,6 +67,7 @@ nav:
       - getting-started/quickstart.md
       - getting-started/three-node-cluster.md
       - getting-started/demo.md
+      - getting-started/comparison.md
   - Concepts:
       - concepts/data-model.md
       - concepts/point-in-time-correctness.md
@@ -120,6 +121,7 @@ nav:
           - operations/kubernetes.md
           - operations/kubernetes-runbooks.md
           - operations/sizing.md
+          - operations/production-checklist.md
       - Maintain:
           - operations/high-availability.md
           - operations/scaling.md
