@@ -1,1 +1,1 @@
-"""The README's expression API on a stored stream: from a file to a model, and with live events."""
+"""The README's expression API on a stored stream: from a file to a model, scoring, and live events."""

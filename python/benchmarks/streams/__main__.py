@@ -10,13 +10,13 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from . import live, readme, reads, scale
+from . import live, readme, reads, scale, score
 from .workloads import WORKLOADS, Workload
 
 Measure = Callable[[str, Path, Workload, int], dict[str, float]]
 
 # The default number of events of each scenario.
-EVENTS = {"readme": 1_000_000, "live": 300_000, "scale": 300_000, "reads": 200_000}
+EVENTS = {"readme": 1_000_000, "score": 1_000_000, "live": 300_000, "scale": 300_000, "reads": 200_000}
 
 
 def main() -> None:
@@ -32,6 +32,7 @@ def main() -> None:
         parser.error("`reads` needs --baseline")
     scenarios: dict[str, Measure] = {
         "readme": readme.measure,
+        "score": score.measure,
         "live": live.measure,
         "scale": scale.measure,
         "reads": partial(reads.measure, options.baseline),
