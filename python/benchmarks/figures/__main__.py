@@ -38,7 +38,9 @@ def record(options: argparse.Namespace, directory: Path) -> list[str]:
     others = results.timed_builds(recorded) - {build}
     if others and not results.UNTIMED.issuperset(options.names or BENCHMARKS):
         raise FiguresError(f"{directory} has results of {others.pop()}; delete them to record {build}")
-    recorded = {name: result for name, result in recorded.items() if result.build == build}
+    # An untimed result holds for other builds, so it is only replaced on request.
+    kept = results.UNTIMED.difference(options.names)
+    recorded = {name: result for name, result in recorded.items() if result.build == build or name in kept}
     templates, deadline, failed = tables.templates(ROOT), time.monotonic() + 60 * options.minutes, []
     for name in options.names or BENCHMARKS:
         benchmark = BENCHMARKS[name]

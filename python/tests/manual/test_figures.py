@@ -88,3 +88,19 @@ def test_a_run_resumes_after_a_failure_with_the_same_binary(
     binary.write_text("{}")
     with pytest.raises(FiguresError, match="delete them"):
         record(options, tmp_path)
+
+
+def test_an_untimed_result_of_another_build_is_replaced_only_by_name(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    binary = tmp_path / "binary"
+    binary.write_text('{"a": 2}')
+    RESULT.write(tmp_path / "one.json")
+    monkeypatch.setattr(results, "UNTIMED", frozenset({"one"}))
+    monkeypatch.setattr("figures.__main__.BENCHMARKS", {"one": Benchmark(0, "cat {binary}")})
+    options = Namespace(binary=binary, names=[], commit="def", baseline=None, minutes=60, smoke=False)
+    assert record(options, tmp_path) == []
+    assert results.load(tmp_path) == {"one": RESULT}
+    options.names = ["one"]
+    assert record(options, tmp_path) == []
+    assert results.load(tmp_path)["one"].values == {"a": 2}
