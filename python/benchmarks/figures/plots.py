@@ -1,4 +1,4 @@
-"""Draws the load curves of docs/benchmarks/load.md as SVG. Like the tables, it needs no packages."""
+"""Draws the load curves of docs/benchmarks/serving.md as SVG. Like the tables, it needs no packages."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _draw(shares: Mapping[Curve, list[float]]) -> str:
         parts.append(_text(LEFT - 6, y(share) + 4, f"{share:g}", "end"))
     parts += [_text(x(load), BOTTOM + 18, f"{load:g}") for load in LOADS]
     parts.append(_text((LEFT + RIGHT) // 2, HEIGHT - 10, "Offered load / capacity"))
-    title = _text(-(TOP + BOTTOM) // 2, 16, "Responses in time / capacity")
+    title = _text(-(TOP + BOTTOM) // 2, 16, "Timely responses / capacity")
     parts.append(f'<g transform="rotate(-90)">{title}</g>')
     for number, (curve, values) in enumerate(shares.items(), start=1):
         style = f'fill="none" stroke="{curve.color}" stroke-width="2" stroke-dasharray="{curve.dashes}"'

@@ -38,66 +38,77 @@ WITH_BINARY = f"env COVEY_BINARY={{binary}} {MODULE}"
 ONE_THREAD = f"env OMP_NUM_THREADS=1 {WITH_BINARY}"
 FEW_EVENTS, FEW_FLIGHTS, SMALL = "--events 100000", "--rows 10000 --rounds 1 --calls 50", "--scale 0.01"
 OPEN_LOOP, SHORT_STEPS = f"{MODULE} open_loop {{binary}}", "--seconds 1 --flights 40000 --bulk-rows 50000"
+STREAMS, FEW_PUSHES = f"{MODULE} streams {{binary}}", "--rate 1000 --seconds 10"
 # In order of priority.
 BENCHMARKS = {
-    "flights": Benchmark(2, f"{MODULE} flights {{binary}}", "--rows 40000"),
-    "streams-readme": Benchmark(5, f"{MODULE} streams {{binary}} readme", "--events 10000"),
-    "streams-live": Benchmark(4, f"{MODULE} streams {{binary}} live", "--events 3000"),
-    "streams-reads": Benchmark(
-        4, f"{MODULE} streams {{binary}} reads --baseline {{baseline}}", "--events 3000"
-    ),
-    "streams-scale": Benchmark(12, f"{MODULE} streams {{binary}} scale", "--events 2000"),
-    "single-read": Benchmark(0.7, f"{BENCH} history --phase single-read", ""),
-    "recommend": Benchmark(1.5, f"{BENCH} use-cases --phase recommend", SMALL),
-    "catalog": Benchmark(3, f"{MODULE} catalog {{binary}}", "--sizes 2 4"),
-    "vector-restart": Benchmark(3, f"{MODULE} vector_restart {{binary}}", "--rows 3000"),
-    "python-client": Benchmark(1, f"{MODULE} client_overhead {{binary}}", "--rounds 1"),
-    "score": Benchmark(3, f"{BENCH} use-cases --phase score --baseline {{baseline}}", SMALL),
-    "encryption": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --encrypted", FEW_FLIGHTS),
-    "monitored": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --baseline {{baseline}}", FEW_FLIGHTS),
+    # The README's table.
+    "streams-readme": Benchmark(5, f"{STREAMS} readme", "--events 10000"),
+    "streams-score": Benchmark(4, f"{STREAMS} score", "--events 10000"),
     "serving": Benchmark(3.5, f"{BENCH} serving", ""),
-    "load-curves": Benchmark(20, f"{OPEN_LOOP} curves", SHORT_STEPS),
-    "load-mlserver-http": Benchmark(3, f"{OPEN_LOOP} mlserver", SHORT_STEPS),
-    "load-mlserver-grpc": Benchmark(3, f"{OPEN_LOOP} mlserver --protocol grpc", SHORT_STEPS),
-    "load-bulk": Benchmark(12, f"{OPEN_LOOP} bulk", SHORT_STEPS),
-    "load-peaks": Benchmark(3, f"{OPEN_LOOP} quiet recovery", SHORT_STEPS),
-    "load-baseline": Benchmark(
-        25, f"{OPEN_LOOP} latency throughput --baseline {{baseline}}", f"{SHORT_STEPS} --rounds 1"
-    ),
-    "history": Benchmark(2, f"{BENCH} history --phase peer,ingest,join,training,disk,hot-key", FEW_EVENTS),
-    "sql-source": Benchmark(4, f"{MODULE} sql_source {{binary}}", "--rows 10000"),
+    "load-curves": Benchmark(11, f"{OPEN_LOOP} curves", SHORT_STEPS),
+    "load-mlserver-http": Benchmark(2, f"{OPEN_LOOP} mlserver", SHORT_STEPS),
+    "load-mlserver-grpc": Benchmark(2, f"{OPEN_LOOP} mlserver --protocol grpc", SHORT_STEPS),
+    # The rest of the main path.
+    "flights": Benchmark(2, f"{MODULE} flights {{binary}}", "--rows 40000"),
     "features": Benchmark(5, f"{BENCH} features", ""),
-    "forecast": Benchmark(2, f"{BENCH} use-cases --phase forecast", SMALL),
-    "sources": Benchmark(3, f"{WITH_LAKE} sources {{binary}} --sql-rows 0", "--rows 2000"),
-    "retraining": Benchmark(20, f"{MODULE} retraining {{binary}}", "--split smoke"),
-    "history-large": Benchmark(10, f"{BENCH} history --phase ingest,join,training --events 30000000"),
-    "ann": Benchmark(18, f"{BENCH} use-cases --phase ann --spread 0.5", SMALL),
-    "release": Benchmark(3, f"{BENCH} history --phase release --baseline {{baseline}}", ""),
-    "predict": Benchmark(3, f"{BENCH} predict"),
-    "projects": Benchmark(1, f"{BENCH} projects"),
-    "backups": Benchmark(4, f"{MODULE} backups {{binary}}", "--rows 50000"),
-    "growth": Benchmark(4, f"{BENCH} growth"),
-    "training-job": Benchmark(3, f"{BENCH} training-job", "--training-rows 5000"),
-    "tracking": Benchmark(8, f"{BENCH} tracking"),
-    "consensus": Benchmark(8, f"{BENCH} consensus"),
+    "streams-live": Benchmark(2, f"{STREAMS} live", "--events 3000"),
+    "load-peaks": Benchmark(2, f"{OPEN_LOOP} quiet recovery", SHORT_STEPS),
+    "failover": Benchmark(6, f"{BENCH} failover"),
+    "restart": Benchmark(1.5, f"{BENCH} restart --small-entries 100000 --large-entries 2000"),
+    # The other unit costs of docs/operations/sizing.md.
+    "single-read": Benchmark(0.7, f"{BENCH} history --phase single-read", ""),
+    "backups": Benchmark(2, f"{MODULE} backups {{binary}}", "--rows 50000"),
     "entities": Benchmark(6, f"{BENCH} entities --entities 10000000"),
+    "growth": Benchmark(6.5, f"{BENCH} growth"),
+    "streams-scale": Benchmark(10, f"{STREAMS} scale --workloads payments", "--events 2000"),
+    # Single capabilities.
+    "load-bulk": Benchmark(6, f"{OPEN_LOOP} bulk", SHORT_STEPS),
+    "sources": Benchmark(2, f"{WITH_LAKE} sources {{binary}} --sql-rows 0", "--rows 2000"),
+    "score": Benchmark(2, f"{BENCH} use-cases --phase score", SMALL),
+    "recommend": Benchmark(2.5, f"{BENCH} use-cases --phase recommend", SMALL),
+    "history": Benchmark(1.5, f"{BENCH} history --phase ingest,join,training,disk,hot-key", FEW_EVENTS),
+    "predict": Benchmark(2, f"{BENCH} predict"),
+    "projects": Benchmark(0.5, f"{BENCH} projects"),
+    "encryption": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --encrypted", FEW_FLIGHTS),
+    "pipeline": Benchmark(1.5, f"{WITH_BINARY} pipeline {{peers}}/mlserver", "--seconds 0.2"),
+    "python-client": Benchmark(1, f"{MODULE} client_overhead {{binary}}", "--rounds 1"),
+    "catalog": Benchmark(2.5, f"{MODULE} catalog {{binary}}", "--sizes 2 4"),
+    "replay": Benchmark(4, f"{WITH_BINARY} replay", "--decisions 2000"),
+    "computed-features": Benchmark(2, f"{WITH_BINARY} computed_features", FEW_PUSHES),
+    "erasure-index": Benchmark(1, f"{WITH_BINARY} erasure_index", FEW_PUSHES),
+    "sql-source": Benchmark(3.5, f"{MODULE} sql_source {{binary}}", "--rows 10000"),
+    "tracking": Benchmark(6, f"{BENCH} tracking"),
+    "ann": Benchmark(11, f"{BENCH} use-cases --phase ann --spread 0.5", SMALL),
+    # Untimed: it runs only by name, or if it has no result.
+    "retraining": Benchmark(23, f"{MODULE} retraining {{binary}}", "--split smoke"),
+}
+# These have no generated table, so they run only by name and are never recorded. Some have no estimate.
+UNRECORDED = {
+    "age": Benchmark(10, f"{BENCH} age"),
+    "backfill": Benchmark(1, f"{WITH_BINARY} backfill"),
+    "consensus": Benchmark(7, f"{BENCH} consensus"),
+    "distance": Benchmark(2, f"{BENCH} distance"),
+    "forecast": Benchmark(2, f"{BENCH} use-cases --phase forecast", SMALL),
     "frames": Benchmark(1, f"{WITH_BINARY} frames covey", "--rows 1000 --vectors 1000"),
     "frames-parquet": Benchmark(0.1, f"{MODULE} frames parquet", "--rows 1000 --vectors 1000"),
-    "pipeline": Benchmark(2, f"{WITH_BINARY} pipeline {{peers}}/mlserver", "--seconds 0.2"),
-    "backfill": Benchmark(3, f"{WITH_BINARY} backfill"),
-    "scaling": Benchmark(3, f"{BENCH} scaling"),
-    "failover": Benchmark(6, f"{BENCH} failover"),
-    "restart": Benchmark(2, f"{BENCH} restart --small-entries 100000 --large-entries 2000"),
-    "overload": Benchmark(4, f"{BENCH} overload"),
-    "training": Benchmark(10, f"{BENCH} training"),
-    "distance": Benchmark(4, f"{BENCH} distance"),
-    "groups": Benchmark(3, f"{BENCH} groups --group-mib 1000"),
-    "age": Benchmark(10, f"{BENCH} age"),
+    "groups": Benchmark(2, f"{BENCH} groups --group-mib 1000"),
+    "history-large": Benchmark(10, f"{BENCH} history --phase ingest,join,training --events 30000000"),
     "memory": Benchmark(11, f"{BENCH} memory"),
+    "overload": Benchmark(3, f"{BENCH} overload"),
+    "scaling": Benchmark(3, f"{BENCH} scaling"),
+    "training": Benchmark(10, f"{BENCH} training"),
+    "training-job": Benchmark(4, f"{BENCH} training-job", "--training-rows 5000"),
     "trees": Benchmark(40, f"{BENCH} trees"),
-}
-# These have no generated table, so they run only by name and are never recorded. They have no estimate.
-UNRECORDED = {
+    "vector-restart": Benchmark(1.5, f"{MODULE} vector_restart {{binary}}", "--rows 3000"),
+    # Comparisons with another binary.
+    "load-baseline": Benchmark(
+        15, f"{OPEN_LOOP} latency throughput --baseline {{baseline}}", f"{SHORT_STEPS} --rounds 1"
+    ),
+    "monitored": Benchmark(1.5, f"{MODULE} flights.overhead {{binary}} --baseline {{baseline}}", FEW_FLIGHTS),
+    "release": Benchmark(3, f"{BENCH} history --phase release --baseline {{baseline}}", ""),
+    "score-baseline": Benchmark(3, f"{BENCH} use-cases --phase score --baseline {{baseline}}", SMALL),
+    "streams-reads": Benchmark(4, f"{STREAMS} reads --baseline {{baseline}}", "--events 3000"),
+    # The Makefile's aliases run these.
     "bench-all": Benchmark(0, f"{BENCH} --all"),
     "use-cases": Benchmark(0, f"{BENCH} use-cases", SMALL),
     "history-all": Benchmark(0, f"{BENCH} history", FEW_EVENTS, ("baseline",)),

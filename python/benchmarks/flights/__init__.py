@@ -1,1 +1,1 @@
-"""Benchmarks on real flights. See docs/benchmarks/flights.md."""
+"""Benchmarks on real flights. See docs/benchmarks/training.md."""

@@ -9,7 +9,14 @@ from typing import Literal
 
 DEADLINE_SECONDS = 0.25
 Protocol = Literal["http", "grpc"]
-# docs/benchmarks/load.md defines the outcomes.
+# in_time, late: a valid response, before or after the deadline.
+# shed: a rejection with the header `covey-overloaded`.
+# busy: HTTP 429 or RESOURCE_EXHAUSTED without that header.
+# expired: the server reported that the deadline had passed.
+# failed: any other error, or a lost connection. Covey's HTTP route also reports a passed deadline so, as 503.
+# invalid: a successful status without the predictions.
+# abandoned: no response within 1 s.
+# unsent: the generator was more than the deadline behind, or at its limit of connections.
 Outcome = Literal["in_time", "late", "shed", "busy", "expired", "failed", "invalid", "abandoned", "unsent"]
 
 

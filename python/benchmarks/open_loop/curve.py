@@ -14,14 +14,12 @@ from .steps import Figures
 # How long capacity is measured between two steps, as a share of a step.
 CAPACITY_SHARE = 0.2
 VARIANTS = (
-    *(Variant(protocol, rows) for rows in (100, 1) for protocol in ("http", "grpc")),
+    Variant("http"),
+    Variant("grpc"),
+    Variant("grpc", 1),
     Variant("http", retries=True),
-    Variant("grpc", retries=True),
     Variant("http", model="python"),
-    Variant("grpc", model="python"),
-    Variant("grpc", 1, model="python"),
     Variant("http", nodes=3),
-    Variant("grpc", nodes=3),
     Variant("grpc", 1, nodes=3),
 )
 

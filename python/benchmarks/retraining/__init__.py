@@ -1,1 +1,1 @@
-"""Measures the loss that the retraining loop serves on real traffic. See docs/benchmarks/retraining.md."""
+"""Measures the loss that the retraining loop serves on real traffic. See docs/benchmarks/monitoring.md."""

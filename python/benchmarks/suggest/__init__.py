@@ -1,1 +1,1 @@
-"""Compares `Events.suggest` with featuretools. See docs/benchmarks/suggestions.md."""
+"""Compares `Events.suggest` with featuretools. See docs/benchmarks/training.md."""
