@@ -210,31 +210,13 @@ nav:
           - reference/compatibility.md
   - Benchmarks:
       - benchmarks/method.md
-      - Features:
-          - benchmarks/feature-store.md
-          - benchmarks/history.md
-          - benchmarks/flights.md
-          - benchmarks/streams.md
-          - benchmarks/use-cases.md
-          - benchmarks/suggestions.md
-          - benchmarks/python-client.md
-          - benchmarks/sources.md
-      - Models:
-          - benchmarks/serving.md
-          - benchmarks/training.md
-          - benchmarks/model-import.md
-          - benchmarks/experiment-tracking.md
-          - benchmarks/monitoring.md
-          - benchmarks/retraining.md
-      - Cluster:
-          - benchmarks/consensus.md
-          - benchmarks/growth.md
-          - benchmarks/traffic.md
-          - benchmarks/backups.md
-          - benchmarks/catalog.md
-          - benchmarks/resilience.md
-          - benchmarks/load.md
-          - benchmarks/build.md
+      - benchmarks/features.md
+      - benchmarks/ingestion.md
+      - benchmarks/training.md
+      - benchmarks/serving.md
+      - benchmarks/model-import.md
+      - benchmarks/monitoring.md
+      - benchmarks/cluster.md
   - Changelog:
       - repository/CHANGELOG.md
       - repository/changelogs/0.5.md
