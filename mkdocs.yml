@@ -64,6 +64,7 @@ nav:
   - Overview: README.md
   - Getting started:
       - getting-started/installation.md
+      - getting-started/python-tutorial.md
       - getting-started/quickstart.md
       - getting-started/three-node-cluster.md
       - getting-started/demo.md

@@ -53,8 +53,15 @@ class PackageHook(BuildHookInterface[Any]):
 
 def example_files(examples: Path) -> dict[str, str]:
     """The paths in the wheel of the files that `covey.examples` copies."""
-    files = (file for name in EXAMPLES for pattern in ("*.*", "data/*.*") for file in (examples / name).glob(pattern))
-    return {str(it): f"covey/example-files/{it.relative_to(examples).as_posix()}" for it in files if it.is_file()}
+    files = (
+        file
+        for name in EXAMPLES
+        for pattern in ("*.*", "data/*.*")
+        for file in (examples / name).glob(pattern)
+    )
+    return {
+        str(it): f"covey/example-files/{it.relative_to(examples).as_posix()}" for it in files if it.is_file()
+    }
 
 
 def platform() -> str:

@@ -11,11 +11,19 @@ import numpy as np
 import pandas as pd
 import pytest
 from support import environments
-from support.guide_pages import TESTED_PAGES, documented_output, files, run_page, run_step, start_node
+from support.guide_pages import (
+    QUICKSTART,
+    TESTED_PAGES,
+    documented_output,
+    files,
+    run_page,
+    run_step,
+    start_node,
+)
 from support.lake_tables import python as lake_python
 from support.launcher import start_in
 from support.manual import ROOT, Shell, block, commands
-from support.scenarios.flight_tutorial import TOUR, WEB_UI, write_flights
+from support.scenarios.flight_tutorial import WEB_UI, write_flights
 from support.topics.broker import Broker, Topic
 from support.topics.log import Partition, Record
 
@@ -94,7 +102,7 @@ class PendingCommands:
 def test_every_page_with_commands_has_its_test() -> None:
     guides = {ROLLOUTS, VECTORS, EXTERNAL_MODELS, DELTA, ICEBERG, KAFKA, EMBEDDINGS}
     guides.add("docs/guides/databases.md#ingesting-from-a-database")  # In `test_sql_source.py`.
-    tested_here = {TOUR, *OPERATIONS, *guides, WEB_UI}
+    tested_here = {*OPERATIONS, *guides, WEB_UI}
     assert [page for page in tested_here if not runnable_commands(page)] == []
 
     def located(pages: Iterable[str]) -> Counter[tuple[str, str]]:
@@ -104,12 +112,10 @@ def test_every_page_with_commands_has_its_test() -> None:
     assert located(pages) == located(TESTED_PAGES | tested_here)
 
 
-def test_the_cluster_tutorial_and_triton_example(shell: Shell) -> None:
-    write_flights(shell)
-    output = {each: shell.run(each, code=int("--survive" in each)) for each in runnable_commands(TOUR)}
-    assert "`eu`" in output["covey namespace set default --home eu --survive zone"]
-    assert "dep_delay_mean_3h" in output["covey predict boosted --row origin=JFK --explain"]
-    assert pd.read_parquet(shell.directory / "scores.parquet")["prediction"].between(0, 1).all()
+def test_the_triton_example(shell: Shell) -> None:
+    start_node(shell)
+    for command in commands(QUICKSTART)[1:]:
+        shell.run(command)
     snippet = block("docs/integrations/triton-kserve.md", "python", "triton")
     shell.write("infer.py", shell.localize(snippet) + "print(answer.as_numpy('prediction').shape)")
     assert shell.run(f"{environments.cached('triton', [TRITON])} infer.py") == "(2,)\n"

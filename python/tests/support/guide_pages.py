@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import os
 import re
+import signal
+import subprocess
+from contextlib import suppress
 
 from support.launcher import start_in
 from support.manual import ROOT, Shell, blocks, commands, read
 
 QUICKSTART = "docs/getting-started/quickstart.md"
+# These start their own nodes in an empty directory.
+PYTHON_TUTORIAL = "docs/getting-started/python-tutorial.md"
+CLUSTER_TUTORIAL = "docs/getting-started/three-node-cluster.md"
+SESSION_SECONDS = 600
 # These pages and sections continue with the quickstart's node, in this order.
 GUIDES = [
     "docs/guides/training-sets.md#building-from-a-spine",
@@ -49,6 +57,9 @@ SECURED = {"docs/guides/custom-jobs.md": "--allow-job-commands", "docs/security/
 # The commands of these run in `test_guides.py`, or in the tests of their subject.
 TESTED_PAGES = {
     QUICKSTART,
+    PYTHON_TUTORIAL,
+    CLUSTER_TUTORIAL,
+    "docs/getting-started/installation.md#example-data",
     *GUIDES,
     *STANDALONE,
     *SECURED,
@@ -97,9 +108,45 @@ def shape(text: str) -> str:
 def run_step(shell: Shell, command: str, documented: str) -> str:
     """Runs a command, and checks that it prints the shape of each documented line."""
     output = shell.run(f"({command}) 2>&1", code=int(documented.startswith("error:")))
+    check_output(command, output, documented)
+    return output
+
+
+def check_output(command: str, output: str, documented: str) -> None:
     for line in documented.splitlines():
         assert shape(line.removesuffix("...")) in shape(output), f"{command}\n{output}"
-    return output
+
+
+def run_session(shell: Shell, page: str) -> list[tuple[str, str]]:
+    """Types a page into one shell, without waiting for its nodes. Returns each command with its output."""
+    for name, text in files(page).items():
+        shell.write(name, text)
+    steps = [
+        step.partition("\n")[::2]
+        for _, text in blocks(page, "console")
+        for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]
+    ]
+    script = [f"exec > step-{n}.txt 2>&1\n{it}\necho $? > code-{n}.txt" for n, (it, _) in enumerate(steps)]
+    process = subprocess.Popen(
+        ["bash", "-c", shell.localize("\n".join(script))],
+        cwd=shell.directory,
+        env=shell.environment | {"COVEY_CONTEXTS": str(shell.directory / "contexts.json")},
+        stdin=subprocess.DEVNULL,
+        start_new_session=True,
+    )
+    try:
+        process.wait(SESSION_SECONDS)
+    finally:
+        with suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+    results = []
+    for number, (command, documented) in enumerate(steps):
+        output = (shell.directory / f"step-{number}.txt").read_text()
+        code = int((shell.directory / f"code-{number}.txt").read_text())
+        assert code == int("\nerror:" in f"\n{documented}"), f"{command}\n{output}"
+        check_output(command, output, documented)
+        results.append((command, output))
+    return results
 
 
 def run_page(shell: Shell, page: str) -> str:

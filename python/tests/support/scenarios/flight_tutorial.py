@@ -1,4 +1,4 @@
-"""The input files of the three-node tutorial."""
+"""The input files of a small flight delay model."""
 
 from __future__ import annotations
 
@@ -6,13 +6,45 @@ import lightgbm
 import numpy as np
 import pandas as pd
 
-from support.manual import Shell, block
+from support.manual import Shell
 
-TOUR, WEB_UI = "docs/getting-started/three-node-cluster.md", "docs/operations/web-ui.md"
+WEB_UI = "docs/operations/web-ui.md"
+DEFINITIONS = """\
+kind: Entity
+name: origin
+join_keys:
+  - {name: origin, type: string}
+---
+kind: Entity
+name: flight
+join_keys:
+  - {name: flight_id, type: string}
+---
+kind: FeatureView
+name: origin_departures
+entity: origin
+ttl: 24h
+columns:
+  - {name: dep_delay, type: float64, min: -180, max: 3000}
+aggregates:
+  - {column: dep_delay, function: mean, window: 3h}
+---
+kind: FeatureView  # labels, one row per flight
+name: flight_outcomes
+entity: flight
+columns:
+  - {name: origin, type: string}
+  - {name: late, type: bool}
+---
+kind: FeatureService
+name: delays
+views:
+  - {view: origin_departures, features: [dep_delay_mean_3h]}
+"""
 
 
 def write_flights(shell: Shell) -> None:
-    """Writes the tutorial's files: multi-hour delays, correlated flight outcomes and a model."""
+    """Writes multi-hour delays, correlated flight outcomes, their definitions and a model."""
     times = pd.date_range("2013-01-01", "2013-07-02", freq="2h", tz="UTC")
     delays = 20 * np.sin(np.arange(len(times)) / 9) + 10
     rows = pd.DataFrame({"origin": "JFK", "event_time": times, "dep_delay": delays})
@@ -23,4 +55,4 @@ def write_flights(shell: Shell) -> None:
     inputs = pd.DataFrame({"origin_departures__dep_delay_mean_3h": delays})
     model = lightgbm.train({"objective": "binary", "verbose": -1}, lightgbm.Dataset(inputs, late), 5)
     model.save_model(shell.directory / "model.txt")
-    shell.write("definitions.yaml", block(TOUR, "yaml", "kind: Entity"))
+    shell.write("definitions.yaml", DEFINITIONS)
