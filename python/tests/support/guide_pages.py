@@ -118,7 +118,7 @@ def check_output(command: str, output: str, documented: str) -> None:
 
 
 def run_session(shell: Shell, page: str) -> list[tuple[str, str]]:
-    """Types a page into one shell, without waiting for its nodes. Returns each command with its output."""
+    """Types a page into one shell, and waits for each node that it starts. Returns each command with its output."""
     for name, text in files(page).items():
         shell.write(name, text)
     steps = [
@@ -126,7 +126,11 @@ def run_session(shell: Shell, page: str) -> list[tuple[str, str]]:
         for _, text in blocks(page, "console")
         for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]
     ]
-    script = [f"exec > step-{n}.txt 2>&1\n{it}\necho $? > code-{n}.txt" for n, (it, _) in enumerate(steps)]
+    script = ["export COVEY_API_LISTEN=127.0.0.1:7400 COVEY_PEER_LISTEN=127.0.0.1:7401"]
+    for number, (command, _) in enumerate(steps):
+        script += [f"exec > step-{number}.txt 2>&1", command, f"echo $? > code-{number}.txt"]
+        if log := re.search(r"2> (\S+) &$", command):
+            script.append(f"until grep --quiet ' ready ' {log[1]} || ! kill -0 $!; do sleep 0.1; done")
     process = subprocess.Popen(
         ["bash", "-c", shell.localize("\n".join(script))],
         cwd=shell.directory,
