@@ -176,7 +176,8 @@ fn key(name: &str) -> String {
 fn plain_table() -> Table {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING);
-    if std::io::stdout().is_terminal() {
+    // A terminal without a size, as under `script` or `docker exec -t`, reports a width of 0.
+    if std::io::stdout().is_terminal() && table.width() != Some(0) {
         table.set_content_arrangement(ContentArrangement::Dynamic);
     }
     table

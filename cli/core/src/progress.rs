@@ -10,7 +10,7 @@ const TICK: Duration = Duration::from_millis(120);
 /// A progress bar with a known number of steps.
 pub fn bar(total: u64, message: &str) -> ProgressBar {
     let bar = ProgressBar::new(total);
-    bar.set_style(style("{msg} [{bar:30}] {human_pos}/{human_len} {per_sec} {eta}").progress_chars("=> "));
+    bar.set_style(style("{msg} [{bar:30}] {human_pos}/{human_len} {per_sec:0} {eta}").progress_chars("=> "));
     set_message(&bar, message);
     bar
 }
@@ -18,7 +18,7 @@ pub fn bar(total: u64, message: &str) -> ProgressBar {
 /// A counter for an unknown number of steps.
 pub fn counter(message: &str) -> ProgressBar {
     let bar = ProgressBar::new_spinner();
-    bar.set_style(style("{spinner} {msg} {human_pos} {per_sec} {elapsed}"));
+    bar.set_style(style("{spinner} {msg} {human_pos} {per_sec:0} {elapsed}"));
     set_message(&bar, message);
     bar.enable_steady_tick(TICK);
     bar
