@@ -118,7 +118,7 @@ def check_output(command: str, output: str, documented: str) -> None:
 
 
 def run_session(shell: Shell, page: str) -> list[tuple[str, str]]:
-    """Types a page into one shell, and waits for each node that it starts. Returns each command with its output."""
+    """Types a page into one shell, and waits for its nodes. Returns each command with its output."""
     for name, text in files(page).items():
         shell.write(name, text)
     steps = [
