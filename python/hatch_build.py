@@ -60,7 +60,9 @@ def example_files(examples: Path) -> dict[str, str]:
         for file in (examples / name).glob(pattern)
     )
     return {
-        str(it): f"covey/example-files/{it.relative_to(examples).as_posix()}" for it in files if it.is_file()
+        str(it): f"covey/example-files/{it.relative_to(examples).as_posix()}.example"
+        for it in files
+        if it.is_file()
     }
 
 

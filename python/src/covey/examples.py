@@ -6,18 +6,19 @@ import shutil
 import sys
 from pathlib import Path
 
+# The files have a further suffix, so that a tool that imports every module does not run the scripts.
 _BUNDLED = Path(__file__).with_name("example-files")
 
 
 def _main() -> None:
     if len(sys.argv) > 1:
         sys.exit(f"error: `{sys.argv[1]}` is not supported; the command has no arguments\n{__doc__}")
-    sources = sorted(it for it in _BUNDLED.rglob("*") if it.is_file() and it.suffix != ".pyc")
+    sources = sorted(_BUNDLED.rglob("*.example"))
     if not sources:
         sys.exit("error: this package has no examples; use the directory `examples` of the repository")
     copied = 0
     for source in sources:
-        target = Path("examples") / source.relative_to(_BUNDLED)
+        target = Path("examples") / source.relative_to(_BUNDLED).with_suffix("")
         # An existing file may have the user's edits.
         if not target.exists():
             target.parent.mkdir(parents=True, exist_ok=True)
