@@ -169,8 +169,9 @@ def add_aggregate(site: Site) -> None:
 
 def add_derived_view(site: Site) -> None:
     columns = [Column("refund", "int64"), AMOUNT]
-    site.client.apply(FeatureView("tills", "till", columns, stream="refunds", event_key="refund"))
-    assert len(site.client.history("tills")) == OWN_ROWS
+    name = f"tills_{len(site.client.list('view'))}"
+    site.client.apply(FeatureView(name, "till", columns, stream="refunds", event_key="refund"))
+    assert len(site.client.history(name)) == OWN_ROWS
 
 
 def expire_visits(site: Site) -> None:
@@ -258,7 +259,7 @@ OPERATIONS = [
     Operation("indexing", erase_customer, (KEYS,), {KEYS: "a replica indexes each field once"}),
     Operation("erasure", erase_customer, (KEYS, COMMITS), runs=3),
     Operation("backfill", add_aggregate, (KEYS, COMMITS), dict.fromkeys((COMMITS, SEQUENCE), ENTITY_FIRST)),
-    Operation("stream_backfill", add_derived_view, (KEYS, COMMITS), {KEYS: ENTITY_FIRST}),
+    Operation("stream_backfill", add_derived_view, (KEYS, COMMITS), {KEYS: ENTITY_FIRST}, runs=3),
     Operation("expiry", expire_visits, (KEYS, COMMITS), {KEYS: ENTITY_FIRST}),
     Operation("cleanup", replace_rates, (COMMITS,)),
     Operation("reclaim", delete_rates, (BYTES,), {BYTES: "it compacts the group"}),
