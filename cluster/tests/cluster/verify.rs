@@ -46,9 +46,13 @@ pub(crate) fn equal(nodes: impl IntoIterator<Item = u64>) -> BTreeMap<NodeId, Fi
 pub(crate) async fn wait_until_applied(cluster: &Cluster) {
     let leader = cluster.leader().await;
     let last = cluster.nodes[leader].status().applied_index;
+    // The leader's status can lag behind a write that has returned, but the marker in its state cannot.
+    // A replica has no marker while it installs a snapshot.
+    let marker = |node: &TestNode| node.state(GROUP).applied().ok();
     for node in &cluster.nodes {
         eventually("all replicas have applied everything", || {
-            (node.status().applied_index >= last).then_some(())
+            let has_state = marker(node) == marker(&cluster.nodes[leader]);
+            (has_state && node.status().applied_index >= last).then_some(())
         })
         .await;
     }
