@@ -45,6 +45,14 @@ mod tests {
     }
 
     #[test]
+    fn every_truncation_is_detected() {
+        let sealed = seal(b"key", b"value".to_vec());
+        for length in 0..sealed.len() {
+            assert!(unseal(b"key", &sealed[..length]).is_err(), "{length} bytes");
+        }
+    }
+
+    #[test]
     fn every_bit_flip_is_detected() {
         let sealed = seal(b"key", b"value".to_vec());
         for bit in 0..sealed.len() * 8 {

@@ -6,6 +6,7 @@
 //! ```
 //!
 //! A block without columns ends after their number, which distinguishes it from one with [markers](crate::partial::Partial).
+//! If it also has markers, the bytes before them are therefore a complete block. Only the record's checksum detects that truncation.
 //!
 //! Any value can be read without decoding the others. The encodings are Covey's own, because replicas are compared byte for byte
 //! and a general-purpose compressor may change its output between versions.

@@ -63,6 +63,18 @@ fn rows() -> impl Strategy<Value = Vec<Row>> {
     })
 }
 
+fn decode(bytes: &[u8]) -> Result<Vec<Row>, MalformedBlock> {
+    BlockReader::new(bytes)?.rows()
+}
+
+/// What each truncation of a block decodes to, if the reader accepts it.
+fn accepted_truncations(bytes: &[u8]) -> Vec<Vec<Row>> {
+    let lengths = 0..bytes.len();
+    lengths
+        .filter_map(|length| decode(&bytes[..length]).ok())
+        .collect()
+}
+
 proptest! {
     #[test]
     fn rows_round_trip_bit_for_bit(rows in rows()) {
@@ -96,12 +108,34 @@ proptest! {
         byte in any::<u8>(),
     ) {
         let mut bytes = Block::new(&rows).0;
+        let has_markers = rows.iter().any(|row| row.partial.is_some());
+        let has_columns = rows.iter().any(|row| !row.values.is_empty());
+        let mut complete_blocks = Vec::new();
+        if has_markers && !has_columns {
+            let unmarked = rows.into_iter().map(|row| Row { partial: None, ..row });
+            complete_blocks.push(unmarked.collect::<Vec<_>>());
+        }
+        prop_assert_eq!(accepted_truncations(&bytes), complete_blocks);
         let at = at.index(bytes.len());
-        let decode = |bytes: &[u8]| BlockReader::new(bytes)?.rows();
-        prop_assert_eq!(decode(&bytes[..at]), Err(MalformedBlock));
         bytes[at] = byte;
         let _ = decode(&bytes);
     }
+}
+
+#[test]
+fn markers_without_columns_follow_a_complete_block() {
+    let marker = Partial {
+        written: std::iter::empty().collect(),
+        is_sparse: true,
+        kept: Vec::new(),
+    };
+    let rows = vec![Row {
+        partial: Some(Box::new(marker)),
+        ..Row::default()
+    }];
+    let bytes = Block::new(&rows).0;
+    assert_eq!(decode(&bytes), Ok(rows));
+    assert_eq!(accepted_truncations(&bytes), [[Row::default()]]);
 }
 
 #[test]
