@@ -10,7 +10,7 @@ from .results import FiguresError, Result
 
 BLOCK = re.compile(r"(<!-- table: (\S+) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 REFERENCE = re.compile(r"([a-z][\w-]*):([\w.]+)")
-CURRENT, EARLIER, UNMEASURED = "*Build: ", "*Earlier build: ", "*No result has been recorded.*\n"
+UNMEASURED = "*No result has been recorded.*\n"
 
 
 def templates(root: Path) -> dict[str, str]:
@@ -34,7 +34,7 @@ def outdated_pages(root: Path, results: Mapping[str, Result]) -> dict[Path, str]
         raise FiguresError(f"each table needs a template and a marker in a page: {', '.join(unpaired)}")
 
     def fill(block: re.Match[str]) -> str:
-        return block[1] + (render(tables[block[2]], results) or _retained(block[3])) + block[4]
+        return block[1] + (render(tables[block[2]], results) or UNMEASURED) + block[4]
 
     return {page: new for page, text in pages.items() if (new := BLOCK.sub(fill, text)) != text}
 
@@ -48,15 +48,7 @@ def render(template: str, results: Mapping[str, Result]) -> str | None:
         return None
     table = re.sub(r"\{(.*?)\}", lambda cell: _evaluate(cell[1], results), table)
     baselines = "".join(sorted({f" Baseline: {each.baseline}." for each in used if each.baseline}))
-    return f"{table}\n\n{CURRENT}{used[0].build}.{baselines}*\n"
-
-
-def _retained(table: str) -> str:
-    """A table without results keeps its figures, labeled as those of an earlier build."""
-    if table in ("", UNMEASURED):
-        return UNMEASURED
-    table = table.replace(CURRENT, EARLIER)
-    return table if EARLIER in table else f"{table}\n{EARLIER}its commit and CPU were not recorded.*\n"
+    return f"{table}\n\n*Build: {used[0].build}.{baselines}*\n"
 
 
 def _evaluate(expression: str, results: Mapping[str, Result]) -> str:

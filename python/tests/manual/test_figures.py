@@ -48,15 +48,15 @@ def test_a_missing_value_is_an_error() -> None:
         tables.render("| {one:z} |\n", {"one": RESULT})
 
 
-def test_a_table_without_a_result_keeps_its_figures_as_an_earlier_build(tmp_path: Path) -> None:
+def test_a_table_without_a_result_shows_no_figures(tmp_path: Path) -> None:
     (tmp_path / "docs/benchmarks").mkdir(parents=True)
     (tmp_path / "docs/benchmarks/tables.txt").write_text("[t]\n| {one:x} |\n")
     page, layout = tmp_path / "README.md", "before\n<!-- table: t -->\n{}<!-- end -->\nafter\n"
     page.write_text(layout.format("| 7 |\n"))
     for recorded, table in (
-        ({}, "| 7 |\n\n*Earlier build: its commit and CPU were not recorded.*\n"),
+        ({}, "*No result has been recorded.*\n"),
         ({"one": RESULT}, f"| 1.25 |\n\n*Build: {STAMP}"),
-        ({}, f"| 1.25 |\n\n*Earlier build: {STAMP}"),
+        ({}, "*No result has been recorded.*\n"),
     ):
         assert tables.outdated_pages(tmp_path, recorded) == {page: layout.format(table)}
         page.write_text(layout.format(table))
