@@ -152,7 +152,13 @@ def test_a_pipeline_run_succeeds_while_erasures_remove_its_sets(tmp_path: Path):
         assert ("training set", f"{data.name} version 2") in report.erased
         assert any(f"training job `refresh-{number}`" in it for it in report.left), report.left
 
-        wait_for(lambda: len({it["name"] for it in client.list("dataset")}), lambda it: it == 2, poll=0.001)
+        # The training has a low priority, so it takes minutes on a busy machine.
+        wait_for(
+            lambda: len({it["name"] for it in client.list("dataset")}),
+            lambda it: it == 2,
+            timeout=600,
+            poll=0.001,
+        )
         client.erase({"card": "card-2"})
         assert client.wait_for_pipeline("refresh", number)["stage"] == "promoted"
         assert any("model `fraud@1`" in it for it in client.erase({"card": "card-1"}).left)

@@ -131,7 +131,8 @@ def test_a_corrected_zone_moves_events_in_both_directions(table: Payments, creat
         assert reread(table) == 10
         start = local.replace(tzinfo=ZoneInfo(zone)) + (MINUTE if created else timedelta())
         assert [past(table, start + it * MINUTE) for it in (1, 4, 11)] == [0, 6, 55]
-        assert past(table, start + timedelta(hours=25)) == 0
+        # The window starts at a full hour, and the events can be in the hour after that of `start`.
+        assert past(table, start + timedelta(hours=26)) == 0
 
 
 def test_an_edit_that_is_undone_changes_no_history_and_a_narrower_one_removes_rows(table: Payments) -> None:
