@@ -1,5 +1,6 @@
 //! `covey restore`: creates a new cluster from a backup, or restores a part of one.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use covey_backup::encryption::Keys;
@@ -64,6 +65,7 @@ impl Restore {
             None => RestorePoint::from_backup(&store, &self.backup, keys)?,
         };
         warn_about_point(&store, &self.backup, &point);
+        warn_about_other_clusters(&store, &self.backup, &point);
         let erasures = run::Erasures {
             list: self.lists.read()?,
             follows_newer_backups: !self.ignore_newer_erasures,
@@ -103,6 +105,23 @@ impl Restore {
             ));
         }
         Ok(())
+    }
+}
+
+/// Warns if the point was chosen among the backups of several clusters. A restored copy can write to the directory of its original.
+fn warn_about_other_clusters(store: &Store, path: &Path, point: &RestorePoint) {
+    let (chosen, _) = &point.base.manifest.cluster;
+    let mut newest_by_cluster = BTreeMap::new();
+    for backup in Backup::all_at(store, path).unwrap_or_default() {
+        newest_by_cluster.insert(backup.manifest.cluster.0, backup.name);
+    }
+    newest_by_cluster.remove(chosen);
+    for (other, newest) in newest_by_cluster {
+        warn(&format!(
+            "restoring `{}` of cluster {chosen}, but `{}` also holds backups of cluster {other}; to restore the newest of those, name `{newest}`",
+            point.base.name,
+            path.display()
+        ));
     }
 }
 

@@ -21,6 +21,7 @@ use covey_cluster::Peer;
 use covey_cluster::replay::replay;
 use covey_cluster::restore::reinitialize;
 use covey_membership::backup::check_file_name;
+use covey_membership::backup::schedules;
 use covey_membership::node_spec;
 use covey_proto::v1;
 use covey_runtime::config::Config;
@@ -94,11 +95,12 @@ pub(crate) async fn restore(
     let point = restore_point.clone();
     let restored = covey_runtime::blocking::spawn(move || {
         let restored = restore_stores(&settings, &point, &stores, regions, extent)?;
-        let notices = if erasures.follows_newer_backups {
+        let mut notices = if erasures.follows_newer_backups {
             restore_suppression::add_newer_backup(&point, &mut erasures.list)
         } else {
             Vec::new()
         };
+        notices.extend(schedule_notices(&stores)?);
         anyhow::Ok((restored, stores, erasures.list, notices))
     });
     let ((mut identity, missing), stores, list, notices) = restored.await??;
@@ -110,6 +112,19 @@ pub(crate) async fn restore(
         missing,
         notices,
     })
+}
+
+/// One message for each restored backup schedule, with which a test copy would write among the backups of its original.
+fn schedule_notices(stores: &NodeStores) -> anyhow::Result<Vec<String>> {
+    let control = stores.statedb.group(GroupId::CONTROL);
+    let catalog = ControlState::read(&control.read(), 0)?;
+    let notices = schedules::all(&catalog).map(|state| {
+        format!(
+            "backup schedule `{}` will write to `{}`; if this is a test copy, start it without --allow-backup",
+            state.spec.name, state.spec.destination
+        )
+    });
+    Ok(notices.collect())
 }
 
 /// Rejects the backup of a newer release.

@@ -8,7 +8,7 @@ import pytest
 from support.lake_tables import VIEW
 from support.launcher import start_in
 from support.manual import Shell
-from support.scenarios.backups import KEY, RARELY, STATUS, finished, list_backups
+from support.scenarios.backups import KEY, RARELY, STATUS, finished, list_backups, wait_for_next_second
 
 
 def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
@@ -29,6 +29,28 @@ def test_backups_are_encrypted_expired_and_restorable(shell: Shell) -> None:
     shell.run("covey backup schedule remove nightly")
     assert shell.json(STATUS) == []
     shell.run(f"covey restore {root} --data-dir restored {KEY}")
+
+
+def test_restore_names_the_schedules_and_warns_of_the_backups_of_a_test_copy(shell: Shell) -> None:
+    root = shell.directory / "vault"
+    start_in(shell, 1, f"--init cards --init-groups 1 --allow-backup {root}")
+    shell.run(f"covey backup schedule set nightly {root} {RARELY} --plaintext")
+    original = finished(shell)["newest"]
+    shell.kill(0)
+    output = shell.run(f"covey restore {root} --data-dir drill 2>&1")
+    assert f"`nightly` will write to `{root}`; if this is a test copy" in output
+    assert "also holds" not in output
+
+    wait_for_next_second(shell, original)
+    start_in(shell, 1, f"--allow-backup {root}", directory="drill")
+    shell.wait_for(f"covey backup list {root} | grep -c _nightly", "2")
+    shell.kill(1)
+    copy = list_backups(shell, str(root))[1]
+    first, second = (json.loads((root / it / "backup.json").read_text()) for it in (original, copy))
+    output = shell.run(f"covey restore {root} --data-dir newest 2>&1")
+    assert f"restoring `{copy}` of cluster {second['cluster'][0]}" in output
+    assert f"cluster {first['cluster'][0]}; to restore the newest of those, name `{original}`" in output
+    assert "also holds" not in shell.run(f"covey restore {root}/{original} --data-dir named 2>&1")
 
 
 @pytest.mark.long
