@@ -60,7 +60,7 @@ struct Facts {
 #[derive(Debug)]
 struct Group {
     id: GroupId,
-    /// The desired and caught-up member counts. The latter is `None` without a leader.
+    /// The number of desired members, and of reachable ones that have caught up. The latter is `None` without a leader.
     members: (usize, Option<usize>),
     /// Nodes whose replica is corrupt or stopped.
     broken: Vec<String>,
@@ -174,6 +174,9 @@ impl Facts {
             let largest = sizes.entry(replica.group).or_default();
             *largest = replica.bytes.max(*largest);
         }
+        // The leader of an idle group still counts a lost member as caught up.
+        let lost = Vec::from_iter(reports.unreachable(catalog).iter().map(NodeId::to_string));
+        let ready = |leader: &&Replica| leader.caught_up.iter().filter(|it| !lost.contains(it)).count();
         let groups = catalog.placements.iter().map(|(id, placement)| {
             let leader = leaders.get(id);
             let broken = reports
@@ -181,10 +184,7 @@ impl Facts {
                 .filter(|(_, replica)| replica.group == id.get() && is_broken(replica));
             Group {
                 id: *id,
-                members: (
-                    placement.members().count(),
-                    leader.map(|leader| leader.caught_up.len()),
-                ),
+                members: (placement.members().count(), leader.map(ready)),
                 broken: broken.map(|(node, _)| node.to_string()).collect(),
                 bytes: sizes.get(&id.get()).copied().unwrap_or(0),
             }
