@@ -13,6 +13,7 @@ use covey_state::TimeSpan;
 use super::cert::CertDirectory;
 use super::status::state_text;
 use crate::access::Access;
+use crate::clear_text;
 use evacuation::{Evacuation, wait_until_evacuated};
 
 /// How a subcommand that moves replicas waits for the end of it.
@@ -116,6 +117,10 @@ impl Node {
                 let existing = status(&client).await?;
                 let command = start_command(&existing, &data_dir, &host, port)?;
                 let credential = join::prepare(&client, &existing, &host, &authority).await?;
+                if existing.encrypted_at_rest {
+                    let remedy = "add --key-file or --key-command to this command";
+                    clear_text::warn_about("the cluster is encrypted at rest", "the new node's data", remedy);
+                }
                 print_line(&credential.add_to_command(&command, &host));
                 match wait {
                     Some(wait) => wait_for_new_node(&client, &existing, wait).await,

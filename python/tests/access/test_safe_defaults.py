@@ -54,6 +54,7 @@ def test_clear_text_copies_are_announced_with_the_flag_that_encrypts_them(node: 
     node.run("covey backup schedule remove nightly")
     assert "--key-file" in warning(node, f"covey restore vault {KEY} --data-dir decrypted")
     assert not warning(node, f"covey restore vault {KEY} --data-dir encrypted --key-file disk.key")
+    assert "--key-file" in warning(node, "covey node add")
     assert "not authenticated" in node.run(f"covey backup verify clear {KEY} 2>&1")
     node.run("covey mirror follow --data-dir mirror &")
     node.wait_for("cat node-1.log", "the mirror will be stored in clear text; pass --key-file")
