@@ -151,10 +151,17 @@ def test_a_cursor_finds_new_rows_and_skips_settled_ones(target: Target, kind: st
     target.follow(cursor="changed", overlap="2s")
     amounts = itertools.count(1)
 
+    def change_recent_row(amount: float) -> None:
+        target.execute(f'UPDATE @ SET amount = {amount}, "CHANGED" = {value(0)} WHERE id = 2')
+        wait_for(target.amounts, lambda it: it.get(2) == amount)
+
     def misses_old_row() -> bool:
         amount = next(amounts)
-        target.execute(f'UPDATE @ SET amount = {amount}; UPDATE @ SET "CHANGED" = {value(0)} WHERE id = 2')
-        return wait_for(target.amounts, lambda it: it.get(2) == amount)[1] != amount
+        target.execute(f"UPDATE @ SET amount = {amount} WHERE id = 1")
+        change_recent_row(amount)
+        # The rows of a poll are not stored atomically. They all are once a later poll has stored one.
+        change_recent_row(amount + 0.5)
+        return target.amounts()[1] != amount
 
     wait_for(misses_old_row, bool)
     # With a date, these all have the value of a row that was read more than an overlap ago.
