@@ -169,6 +169,34 @@ def test_a_cursor_finds_new_rows_and_skips_settled_ones(target: Target, kind: st
         assert misses_old_row()
 
 
+def test_polls_without_a_new_integer_cursor_skip_settled_rows(target: Target) -> None:
+    target.execute("CREATE TABLE @ (id bigint, amount float8, event_time timestamptz, revision integer)")
+    # As strings, 9 would be the larger revision. The row without one is read at every poll.
+    rows = f"(1, 0, '{START}', 9), (2, 0, '{START}', 10), (3, 0, '{START}', NULL)"
+    target.execute(f"INSERT INTO @ VALUES {rows}")
+    target.follow(cursor="revision", overlap="1s")
+    amounts = itertools.count(1)
+
+    def wait_for_poll() -> None:
+        amount = next(amounts)
+        target.execute(f"UPDATE @ SET amount = {amount} WHERE id = 3")
+        wait_for(target.amounts, lambda it: it.get(3) == amount)
+
+    def misses_old_row() -> bool:
+        amount = next(amounts)
+        target.execute(f"UPDATE @ SET amount = {amount} WHERE id = 1")
+        wait_for_poll()
+        wait_for_poll()
+        return target.amounts()[1] != amount
+
+    wait_for(misses_old_row, bool)
+    for _ in range(2):
+        assert misses_old_row()
+
+    target.execute("UPDATE @ SET amount = -1, revision = 2")
+    target.wait_for({1: -1, 2: -1, 3: -1})
+
+
 def test_an_export_creates_its_table_and_reports_what_it_did(target: Target) -> None:
     assert target.export() == {"rows_written": ROWS, "rows_deleted": 0, "skipped": None}
     assert target.select("SELECT id, price, tax FROM @ ORDER BY id") == [

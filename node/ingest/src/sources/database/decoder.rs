@@ -102,14 +102,22 @@ impl Decoder {
     pub(super) fn cursors(&self, records: &RecordBatch) -> Result<Vec<Value>, FileReadError> {
         match records.columns().get(self.columns.len()) {
             None => Ok(Vec::new()),
-            Some(array) if self.dialect == Dialect::Sqlite => literals(array.as_ref()),
-            Some(array) => own_values(array.as_ref()),
+            Some(array) => self.cursor_values(array.as_ref()),
+        }
+    }
+
+    /// The values of a column that selects the cursor, or its maximum.
+    pub(super) fn cursor_values(&self, array: &dyn Array) -> Result<Vec<Value>, FileReadError> {
+        if self.dialect == Dialect::Sqlite {
+            literals(array)
+        } else {
+            own_values(array)
         }
     }
 }
 
 /// The values of an array in its own type. Those that do not fit it are null.
-pub(super) fn own_values(array: &dyn Array) -> Result<Vec<Value>, FileReadError> {
+fn own_values(array: &dyn Array) -> Result<Vec<Value>, FileReadError> {
     let field = Field::new("cursor", array.data_type().clone(), true);
     let read = cells(&field, array, file_type(&field)).map_err(unreadable)?;
     let mut values: Vec<Value> = read.into_iter().map(|cell| cell.unwrap_or(Value::Null)).collect();

@@ -15,7 +15,7 @@ use futures::TryFutureExt as _;
 
 use super::Settings;
 use super::connection::Connection;
-use super::decoder::{Decoder, own_values};
+use super::decoder::Decoder;
 use super::statement::Statement;
 use super::watermark::{CursorValues, Position};
 use super::zone::{self, Offsets};
@@ -214,7 +214,7 @@ impl<'a> QueryResult<'a> {
             let mut values = Vec::new();
             while let Some(records) = wait_for_rows(session, started, connection.session.next_batch()).await?
             {
-                values.extend(own_values(records.column(0).as_ref())?);
+                values.extend(self.decoder.cursor_values(records.column(0).as_ref())?);
             }
             self.seen.has_regressed =
                 !matches!(values.as_slice(), [Value::Int64(largest)] if *largest >= start);

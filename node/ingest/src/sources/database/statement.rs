@@ -167,7 +167,7 @@ impl Statement {
         let columns = self
             .fields()
             .enumerate()
-            .map(|(index, field)| format!("{} AS c{index}", self.expression(field)));
+            .map(|(index, field)| format!("{} AS c{index}", self.exact(field, self.column(field))));
         let all = format!(
             "SELECT {} FROM {} q",
             columns.collect::<Vec<_>>().join(", "),
@@ -200,11 +200,10 @@ impl Statement {
 
     /// The query for the largest cursor value.
     pub(super) fn select_largest(&self) -> Option<String> {
-        Some(format!(
-            "SELECT max({}) FROM {} q",
-            self.expression(self.cursor.as_ref()?),
-            self.relation
-        ))
+        let cursor = self.cursor.as_ref()?;
+        // The exact form may be a string, which has another order.
+        let largest = self.exact(cursor, format!("max({})", self.column(cursor)));
+        Some(format!("SELECT {largest} FROM {} q", self.relation))
     }
 
     fn fields(&self) -> impl Iterator<Item = &Field> {
@@ -215,9 +214,8 @@ impl Statement {
         format!("q.{}", self.driver.dialect.quote(field.name()))
     }
 
-    /// Selects a column in a form that its driver returns exactly.
-    fn expression(&self, field: &Field) -> String {
-        let column = self.column(field);
+    /// Selects an expression of a field's type in a form that its driver returns exactly.
+    fn exact(&self, field: &Field, column: String) -> String {
         let (item, array): (&Field, &str) = match field.data_type() {
             ArrowType::List(item) => (item.as_ref(), "[]"),
             _ => (field, ""),
