@@ -118,9 +118,10 @@ fn warn_about_other_clusters(store: &Store, path: &Path, point: &RestorePoint) {
     newest_by_cluster.remove(chosen);
     for (other, newest) in newest_by_cluster {
         warn(&format!(
-            "restoring `{}` of cluster {chosen}, but `{}` also holds backups of cluster {other}; to restore the newest of those, name `{newest}`",
+            "restoring `{}` of cluster {chosen}, but `{}` also holds backups of cluster {other}; to restore from those, give the path `{}`",
             point.base.name,
-            path.display()
+            path.display(),
+            path.join(newest).display()
         ));
     }
 }

@@ -66,9 +66,13 @@ pub(crate) fn restore_points(
             points.push(point);
         }
     }
-    if points.iter().all(|point| point.at != Some(origin_as_of)) && all.len() > 1 {
-        let between = RestorePoint::between(&store, path, origin_as_of, keys.clone()).ok();
-        points.extend(between.filter(|point| point.base.manifest.cluster.0 == plan.origin_cluster_id));
+    let is_of_origin = |backup: &&Backup| backup.manifest.cluster.0 == plan.origin_cluster_id;
+    if points.iter().all(|point| point.at != Some(origin_as_of))
+        && all.len() > 1
+        && let Some(origin) = all.iter().find(is_of_origin)
+    {
+        let named = path.join(&origin.name);
+        points.extend(RestorePoint::between(&store, &named, origin_as_of, keys.clone()).ok());
     }
     anyhow::ensure!(
         !points.is_empty(),

@@ -220,6 +220,32 @@ def test_a_restore_goes_straight_onto_several_nodes(shell: Shell) -> None:
         shell.run("covey verify")
 
 
+def test_a_named_backup_selects_its_cluster_for_a_point_in_time(shell: Shell) -> None:
+    with populate(shell, nodes=1, factor=1) as original:
+        first = back_up(shell)["backup"]
+        shell.run(f"covey restore backups {shell_options(2)} {FLAGS}")
+        start(shell, [2], join=2)
+        with use(shell, 2) as copy:
+            back_up(shell)
+            push(copy, "payments", 500)
+        push(original, "payments", 10)
+        at = shell.run("date -u +%Y-%m-%dT%H:%M:%S.%6NZ").strip()
+        push(original, "payments", 100)
+    for number in (1, 2):
+        use(shell, number).close()
+        back_up(shell)
+        shell.kill(number - 1)
+
+    assert "also holds" in shell.run(f"covey restore backups --as-of {at} --data-dir newest 2>&1")
+    early = shell.run(f"covey restore backups/{first} --as-of 2026-01-01T00:00:00Z --data-dir early", code=1)
+    assert "no two backups of cluster" in early
+    shell.run(f"covey restore backups/{first} --as-of {at} --catalog-only {shell_options(3)} {FLAGS}")
+    start(shell, [3], join=3)
+    with use(shell, 3) as client:
+        shell.run("covey recover groups --from-backup backups --accept-loss")
+        assert set(read(client, "payments").values()) == {11}
+
+
 def test_a_lost_control_group_is_recovered_and_a_group_can_be_given_up(shell: Shell) -> None:
     with populate(shell, nodes=2, factor=1) as client:
         cards, members = cards_by_group(client), voters(shell)

@@ -81,9 +81,17 @@ impl RestorePoint {
         pages.map(|page| self.base.page(page))
     }
 
-    /// A point in time between two backups in `root`.
-    pub fn between(store: &Store, root: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
-        let all = Backup::all_in(store, root)?;
+    /// A point in time between two backups in the directory `path`. If `path` is a backup, between two of its cluster in its directory.
+    pub fn between(store: &Store, path: &Path, at: Timestamp, keys: Keys) -> Result<Self, BackupError> {
+        let named = if Backup::exists_at(store, path)? {
+            Some(Backup::open_in(store, path)?)
+        } else {
+            None
+        };
+        let root = named.as_ref().map_or(path, |backup| &backup.root);
+        let cluster = named.as_ref().map(|backup| &backup.manifest.cluster.0);
+        let mut all = Backup::all_in(store, root)?;
+        all.retain(|backup| cluster.is_none_or(|id| *id == backup.manifest.cluster.0));
         let spans = all.iter().filter_map(|next| {
             let base = all.iter().find(|base| next.continues_from(base))?;
             Some((base.manifest.cut_micros?..=next.manifest.cut_micros?, base, next))
@@ -91,8 +99,9 @@ impl RestorePoint {
         let Some((_, base, next)) = spans.rev().find(|(span, ..)| span.contains(&at.micros())) else {
             let at = format_timestamp(at.micros());
             let root = root.display();
+            let of_cluster = cluster.map(|id| format!(" of cluster {id}")).unwrap_or_default();
             return Err(BackupError::rejected(
-                format!("no two backups in `{root}` have logs that cover {at}"),
+                format!("no two backups{of_cluster} in `{root}` have logs that cover {at}"),
                 "`covey backup list` shows the time range of each backup; to restore to a time after the newest one, create another backup",
             ));
         };
