@@ -49,7 +49,8 @@ def test_restore_names_the_schedules_and_warns_of_the_backups_of_a_test_copy(she
     first, second = (json.loads((root / it / "backup.json").read_text()) for it in (original, copy))
     output = shell.run(f"covey restore {root} --data-dir newest 2>&1")
     assert f"restoring `{copy}` of cluster {second['cluster'][0]}" in output
-    assert f"cluster {first['cluster'][0]}; to restore from those, give the path `{root}/{original}`" in output
+    advice = f"to restore from those, give the path `{root}/{original}`"
+    assert f"cluster {first['cluster'][0]}; {advice}" in output
     assert "also holds" not in shell.run(f"covey restore {root}/{original} --data-dir named 2>&1")
 
 
