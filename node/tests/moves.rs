@@ -16,15 +16,19 @@ use covey_testkit::registry::create_model;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-/// Creates a model. If it already exists, an earlier attempt succeeded.
 async fn write(node: &Node, name: &str) {
-    until("a write is acknowledged", || async {
-        match create_model(node, name).await {
+    until("a write is acknowledged", || try_write(node, name)).await;
+}
+
+/// Creates a model. If it already exists, an earlier attempt succeeded.
+fn try_write(node: &Node, name: &str) -> impl Future<Output = Option<()>> + use<> {
+    let created = create_model(node, name);
+    async move {
+        match created.await {
             Ok(()) => Some(()),
             Err(status) => (status.code() == Code::AlreadyExists).then_some(()),
         }
-    })
-    .await;
+    }
 }
 
 fn models(node: &Node) -> impl Future<Output = Option<BTreeSet<String>>> + use<> {

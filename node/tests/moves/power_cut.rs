@@ -9,7 +9,7 @@ use covey_testkit::nodes::{Nodes, until};
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-use crate::moves::{models, move_replica, write};
+use crate::moves::{models, move_replica, try_write};
 
 /// The fail points before and after each step of a move.
 const STEPS: [&str; 14] = [
@@ -160,7 +160,12 @@ async fn a_power_failure_at_any_step_loses_nothing_and_the_move_resumes() {
     let mut written = BTreeSet::new();
     for step in STEPS {
         let name = step.replace("::", "-");
-        write(cluster.node(0), &name).await;
+        // The fail points of the previous step are still set.
+        until("a write is acknowledged", || {
+            cluster.restart_exited();
+            try_write(cluster.node(0), &name)
+        })
+        .await;
         written.insert(name);
         let mut trigger = StepTrigger::for_step(step, &mut cluster).await;
         // Makes every node stop when it reaches the step, but only once.

@@ -8,13 +8,13 @@ use tonic::transport::Channel;
 use crate::nodes::Node;
 
 /// Creates a model without a description through a node, as a minimal write.
-pub async fn create_model(node: &Node, name: &str) -> Result<(), Status> {
+pub fn create_model(node: &Node, name: &str) -> impl Future<Output = Result<(), Status>> + use<> {
     let request = v1::CreateModelRequest {
         name: name.to_owned(),
         description: String::new(),
     };
-    let created = RegistryClient::new(node.channel()).create_model(request).await;
-    created.map(drop)
+    let mut registry = RegistryClient::new(node.channel());
+    async move { registry.create_model(request).await.map(drop) }
 }
 
 /// Downloads the content of an artifact.
