@@ -10,8 +10,8 @@ from urllib.parse import quote
 import pytest
 from support import awkward_names
 from support.awkward_names import GENERATED, LONG, Deployed
-from support.browser import Browser, needs_chromium, poll
-from support.launcher import Node, running
+from support.browser import Browser, call_api, needs_chromium, poll
+from support.launcher import Node, running, wait_until
 
 import covey
 
@@ -55,6 +55,7 @@ def wait_for_notice(browser: Browser, text: str) -> None:
 
 
 def test_no_page_shows_a_generated_name(browser: Browser, address: str) -> None:
+    wait_until(lambda: call_api(address, "Monitoring/ListAlerts", {}).get("alerts"))
     for route, expected_text in {
         # The overview does not wait for the names, so the drift alert may get them with a refresh.
         "": "Distributions: visits__7d",
